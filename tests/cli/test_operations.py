@@ -62,7 +62,7 @@ def test_ttl(servers):
 
 
 def test_scan(servers):
-    keys = ["s:1", "s:two\nlines", b"s:\xff"]
+    keys = ["s:1", "s:two\nlines", b"s:\xff", "other"]
     with Clerk(servers.removeprefix("--servers=")) as clerk:
         for key in keys:
             clerk.put(key, "v")
@@ -70,7 +70,7 @@ def test_scan(servers):
     assert sorted(lines) == [b"", b"lines", b"s:1", b"s:two", b"s:\xff"]
     ended = quorate("scan", servers, "--null", "s:").stdout.split(b"\0")
     assert sorted(ended) == [b"", b"s:1", b"s:two\nlines", b"s:\xff"]
-    assert set(ended) < set(quorate("scan", servers, "--null").stdout.split(b"\0"))
+    assert {*ended, b"other"} <= set(quorate("scan", servers, "--null").stdout.split(b"\0"))
     assert quorate("scan", servers, "nothing").stdout == b""
 
 
