@@ -13,18 +13,28 @@ LOWEST_INSTALLED := $(LOWEST_VENV)/.installed
 FUZZ_VENV := build/fuzz-venv
 FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
+COMPILED := src/quorate/compiled.json
 
-.PHONY: help demo torture lab test test-long test-lowest machines lint check format coverage soak fuzz bench docs clean
+.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines lint check format coverage soak fuzz bench docs clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
 
 demo: $(INSTALLED)  ## three real servers, killed and restarted under load, in half a minute
 	$(VENV)/bin/quorate demo
 
+compile: $(COMPILED)  ## compile the core, in two minutes; needs a C compiler and the headers of Python
+
 test: $(INSTALLED)  ## all quick tests, in two stages
 	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak"
 	$(RUN) pytest -n 3 --dist loadgroup -m "processes and not machines and not long and not soak"
+
+test-compiled: $(COMPILED)  ## quick tests of the compiled core, and that it does what its source does
+	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak" \
+	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node \
+	    tests/runtime tests/test_compilation.py
+	$(RUN) pytest -n 3 --dist loadgroup -m "processes and not machines and not long and not soak" \
+	    tests/kv tests/node tests/runtime tests/integration
 
 test-long: $(INSTALLED)  ## the tests that take more than some seconds each, in two stages
 	$(RUN) pytest -n logical --dist worksteal -m "long and not processes and not machines and not soak"
@@ -57,7 +67,7 @@ format: $(INSTALLED)  ## let ruff repair what it can
 	$(RUN) ruff format
 
 coverage: $(INSTALLED)  ## branches of the core that no test takes
-	$(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
+	QUORATE_COMPILE=0 $(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
 	$(RUN) coverage report --show-missing --skip-covered
 
 soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples for the others
@@ -65,9 +75,9 @@ soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples 
 	$(RUN) pytest -n logical --processor-seconds 1800 --hypothesis-profile=night -m "not processes and not machines and not soak"
 
 fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minute for each target
-	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
+	QUORATE_COMPILE=0 $(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
-bench: $(INSTALLED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in less than half an hour
+bench: $(COMPILED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in less than half an hour
 	$(RUN) benchmarks.comparison
 
 docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
@@ -75,7 +85,8 @@ docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
 
 clean:  ## forget .venv and everything else that was generated
 	rm -rf $(VENV) build dist site .coverage .hypothesis .import_linter_cache
-	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info
+	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info $(COMPILED)
+	find src -name '*.so' -delete
 	find src tests benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # Real processes run after the rest: beside a simulation on every core, their 500 ms election
@@ -85,6 +96,14 @@ clean:  ## forget .venv and everything else that was generated
 $(INSTALLED): pyproject.toml constraints.txt scripts/bootstrap
 	@PYTHON="$(PYTHON)" scripts/bootstrap
 	@touch $@
+
+# Until the build has finished, an empty and old record keeps its parts from being used.
+$(COMPILED): $(INSTALLED) setup.py $(wildcard src/quorate/*/*.py)
+	@: > $@ && touch -t 200001010000 $@
+	find src -name '*.so' -delete
+	QUORATE_COMPILE=1 $(VENV)/bin/python setup.py --quiet build_ext --inplace
+
+.PRECIOUS: $(COMPILED)
 
 $(DOCS_INSTALLED): $(INSTALLED) constraints-docs.txt
 	$(RUN) venv --clear $(DOCS_VENV)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import hiredis
 
 from quorate.wire.resp_client import encode_command
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
 ROUNDS = 60

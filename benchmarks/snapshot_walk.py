@@ -18,7 +18,8 @@ import psutil  # type: ignore[import-untyped]
 
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv.level1 import Put
-from quorate.kv.machine import KeyValueMachine, read
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import read
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
 

@@ -15,6 +15,8 @@ from hypothesis import HealthCheck, settings
 from tests.machines import Network, why_impossible
 from tests.processor_time import limit_real_time, pytest_addoption, pytest_runtest_call
 
+from quorate.compilation import IS_COMPILED
+
 __all__ = ["pytest_addoption", "pytest_runtest_call"]  # hooks, which pytest finds here
 
 settings.register_profile(
@@ -25,12 +27,17 @@ settings.register_profile("night", settings.get_profile("always"), max_examples=
 settings.load_profile("day")
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Runs files with real processes in parallel, but those with the marker `load` one by one.
 
     Two tests under load would disturb each other's measurements. The tests of a file may share
     nodes, so a file is never split.
+
+    Tests for the other build of the core, compiled or interpreted, are deselected.
     """
+    other = "interpreted" if IS_COMPILED else "compiled"
+    config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(other)])
+    items[:] = [item for item in items if not item.get_closest_marker(other)]
     for item in items:
         if item.get_closest_marker("processes"):
             is_load = item.get_closest_marker("load") is not None

@@ -246,7 +246,8 @@ def project_files() -> Iterator[Path]:
     """Returns the files of the project, also where there is no git."""
     for folder in (".ci", "benchmarks", "docs", "scripts", "src", "tests"):
         for path in (ROOT / folder).rglob("*"):
-            if path.is_file() and not {"__pycache__", "quorate.egg-info"} & set(path.parts):
+            is_generated = {"__pycache__", "quorate.egg-info"} & set(path.parts)
+            if path.is_file() and path.suffix != ".so" and not is_generated:
                 yield path
     for path in ROOT.iterdir():
         if path.is_file() and not path.name.startswith((".coverage", ".git")):

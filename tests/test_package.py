@@ -7,6 +7,7 @@ from importlib.metadata import version
 import pytest
 
 import quorate
+from quorate.compilation import BUILD
 
 
 def run_python(*arguments):
@@ -29,4 +30,4 @@ def test_import_does_not_read_metadata():
 
 
 def test_package_runs_as_command():
-    assert run_python("-m", "quorate", "--version") == f"quorate {quorate.__version__}\n"
+    assert run_python("-m", "quorate", "--version") == f"quorate {quorate.__version__} ({BUILD})\n"

@@ -18,6 +18,7 @@ such a machine is made of, and `quorate.raft` the algorithm alone.
 
 from typing import TYPE_CHECKING
 
+from quorate import compilation  # noqa: F401 - first: chooses how the other modules are loaded
 from quorate.clerk.errors import (
     ClerkError,
     CommandError,

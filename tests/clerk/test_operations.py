@@ -20,7 +20,7 @@ from quorate.clerk.operations import (
     time_to_live,
 )
 from quorate.kv.glob import glob_matches
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 
 
 @pytest.mark.parametrize(

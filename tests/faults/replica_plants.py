@@ -6,6 +6,7 @@ from quorate.node import calls
 from quorate.node.connection import Connection
 from quorate.node.node import Node
 from quorate.node.own_session import OwnSession
+from quorate.replica import sessions
 from quorate.replica.outcomes import Completed
 from quorate.replica.reads import IndexedReads
 from quorate.replica.session import Session
@@ -16,13 +17,13 @@ from quorate.replica.submissions import Submissions
 
 
 def _before_execution(patches, prepare):
-    execute = Session.execute
+    execute = sessions._execute
 
     def prepared(self, commands, first_seq, limits, apply, before):
         prepare(self, first_seq)
         return execute(self, commands, first_seq, limits, apply, before)
 
-    patches.setattr(Session, "execute", prepared)
+    patches.setattr(sessions, "_execute", prepared)
 
 
 def duplicates_not_detected(patches):

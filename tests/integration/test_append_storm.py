@@ -14,7 +14,7 @@ import redis.exceptions
 from tests.integration.eventually import eventually
 from tests.integration.load import Ledger
 
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
 pytestmark = [pytest.mark.processes, pytest.mark.load]

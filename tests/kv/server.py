@@ -3,7 +3,8 @@
 from quorate.kv import level1
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.keys import INTERNAL
-from quorate.kv.machine import KeyValueMachine, Query, read
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Query, read
 from quorate.kv.requests import Request, Transaction, Watched, decode_reply, encode_request
 from quorate.wire.announcement import LEVELS
 

@@ -9,7 +9,7 @@ from tests.node.cluster import Cluster
 from quorate.node.commands import commands_at
 from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import LEVELS
-from quorate.wire.resp_large import LargeRequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits
 
 PRESENT = commands_at(LEVELS.highest)
 GET_CATEGORIES = [b"@read", b"@string", b"@fast"]

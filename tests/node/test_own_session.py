@@ -24,10 +24,12 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
     encode_batch,
 )
-from quorate.kv.machine import KeyValueMachine, read
-from quorate.node.gateway import Gateway, GatewayReady
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import read
+from quorate.node.gateway import Gateway
 from quorate.node.limits import NodeLimits
 from quorate.node.own_session import OwnSession
+from quorate.node.ready import GatewayReady
 from quorate.node.status import Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind

@@ -10,7 +10,7 @@ from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import Levels
-from quorate.wire.resp_large import LargeRequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits
 
 
 @pytest.fixture

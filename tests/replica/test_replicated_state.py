@@ -13,7 +13,8 @@ from quorate.codec.batch import (
 )
 from quorate.codec.errors import DecodeError
 from quorate.kv.level1 import Append, Delete, Put
-from quorate.kv.machine import KeyValueMachine, read
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import read
 from quorate.kv.requests import OK_REPLY
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replicated_state import ReplicatedState

@@ -9,7 +9,7 @@ from collections import deque
 
 import msgspec
 
-from quorate.kv.machine import read
+from quorate.kv.query import read
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId

@@ -3,7 +3,7 @@
 from tests.simulation.cluster import MS, Cluster, address, value_at
 
 from quorate.clerk.settings import ClerkSettings
-from quorate.kv.machine import read
+from quorate.kv.query import read
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.settings import Settings

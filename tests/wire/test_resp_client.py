@@ -6,7 +6,7 @@ from tests.wire.helpers import cut, one_by_one
 from quorate.kv.replies import ErrorReply, SimpleString
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_reply
 

@@ -9,8 +9,7 @@ from tests.wire.helpers import cut, one_by_one
 
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import encode_command
-from quorate.wire.resp_guard import RequestLimits
-from quorate.wire.resp_large import LargeRequestLimits, RefusedRequest
+from quorate.wire.resp_limits import LargeRequestLimits, RefusedRequest, RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
 SMALL = RequestLimits(

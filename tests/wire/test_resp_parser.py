@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from tests.wire.helpers import cut, one_by_one
 
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser, split_inline
 
 Requests = list[list[bytes]]

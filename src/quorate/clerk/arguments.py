@@ -6,7 +6,7 @@ connection without an answer, and the Clerk would send the write again and again
 """
 
 from quorate.clerk.errors import CommandError
-from quorate.wire.resp_guard import RequestLimits
+from quorate.wire.resp_limits import RequestLimits
 
 _MAX_ARGUMENT_BYTES = RequestLimits().max_bulk_bytes
 MAX_TTL_S = 10**10

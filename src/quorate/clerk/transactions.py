@@ -24,7 +24,7 @@ from quorate.clerk.operations import (
 )
 from quorate.kv.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
-from quorate.wire.resp_large import LARGEST_REQUEST_BYTES
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 
 class Reading(msgspec.Struct, frozen=True):

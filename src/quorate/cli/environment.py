@@ -6,8 +6,10 @@ from collections.abc import Iterator, Mapping
 import click
 
 from quorate.cli.parameters import SERVERS_VARIABLE
+from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
+_OF_ALL_COMMANDS = (SERVERS_VARIABLE, COMPILE_VARIABLE)
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables
@@ -29,14 +31,14 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
         for name in sorted(environment)
         if name.startswith(_PREFIX) and not _SET_BY_KUBERNETES.fullmatch(name)
     ]
-    if set(candidates) <= {SERVERS_VARIABLE}:
+    if set(candidates) <= {*_OF_ALL_COMMANDS}:
         return
     # All others belong to `serve`, which is slow to import: `quorate get` usually does without.
     from difflib import get_close_matches  # noqa: PLC0415
 
     from quorate.cli.serve import serve  # noqa: PLC0415
 
-    known = [SERVERS_VARIABLE, *(name for option in serve.params for name in variables_of(option))]
+    known = [*_OF_ALL_COMMANDS, *(name for option in serve.params for name in variables_of(option))]
     for name in candidates:
         if name not in known:
             similar = get_close_matches(name, known, n=1, cutoff=0.8)

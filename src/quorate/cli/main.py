@@ -12,6 +12,7 @@ from quorate.cli.environment import unknown_variables, variables_of
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.parameters import show_help_without_command
 from quorate.cli.streams import prepare_streams
+from quorate.compilation import BUILD
 from quorate.runtime.system_errors import explained
 
 _COMMANDS = {
@@ -81,7 +82,7 @@ class _LazyGroup(click.Group):
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-@click.version_option(package_name="quorate", message="%(prog)s %(version)s")
+@click.version_option(package_name="quorate", message=f"%(prog)s %(version)s ({BUILD})")
 @click.pass_context
 def cli(ctx: click.Context) -> None:
     """A replicated key/value store on Raft: strongly consistent, exactly once, durable."""

@@ -8,7 +8,7 @@ from typing import Any, BinaryIO, TypeAlias
 
 from quorate.kv.replies import ErrorReply, SimpleString
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_large import LARGEST_REQUEST_BYTES
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 ReceivedReply: TypeAlias = (
     "int | float | bytes | SimpleString | ErrorReply | list[ReceivedReply] "

@@ -49,6 +49,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         pid: its process id.
         level: of the cluster, as far as the node has applied the log.
         latest_level: the latest level that the node knows.
+        build: whether its core is `compiled` or `interpreted`.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
 
@@ -71,6 +72,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     pid: int | None = None
     level: int | None = None
     latest_level: int | None = None
+    build: str | None = None
     reachable: bool
 
 
@@ -128,6 +130,7 @@ _HEADINGS = (
     "RAFT STATE BYTES",
     "CLIENT ADDRESS",
     "PID",
+    "BUILD",
 )
 
 
@@ -141,6 +144,7 @@ def _cells(report: NodeReport) -> list[str]:
         report.raft_state_bytes,
         report.client_address,
         report.pid,
+        report.build,
     )
     return ["-" if value is None else str(value) for value in values]
 

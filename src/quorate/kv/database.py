@@ -10,9 +10,10 @@ from itertools import chain, islice
 from weakref import ReferenceType, ref
 from zlib import crc32
 
-import msgspec
+from mypy_extensions import mypyc_attr
 from sortedcontainers import SortedList
 
+from quorate.kv.changes import Changes
 from quorate.kv.hashed_dict import END, HashedDict, Walk
 from quorate.kv.values import (
     Expiring,
@@ -62,22 +63,6 @@ class Clock:
         self.index = 0
         self.now_ms = 0
         self.next_ms = NEVER
-
-
-class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """When the keys of a database changed last: the indices of entries.
-
-    Attributes:
-        of_all: the entry that replaced all keys, or 0.
-        of_some: by the first bits of the hash of a key.
-    """
-
-    of_all: int = 0
-    of_some: dict[int, int] = msgspec.field(default_factory=dict)
-
-    def copy(self) -> "Changes":
-        """Returns the changes as of now, without those of level 1, which has no indices."""
-        return Changes(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})
 
 
 class Database:
@@ -384,10 +369,11 @@ class Database:
         return self._values.items()
 
 
-Item = tuple[bytes, String | dict[bytes, bytes] | Walk[bytes], int]
+Item = tuple[bytes, "String | dict[bytes, bytes] | Walk[bytes]", int]
 """A key, its value, and when it expires; 0 if it does not. A large hash is walked over."""
 
 
+@mypyc_attr(native_class=False)  # for weak references
 class DatabaseWalk:
     """The keys of a database as they were when the walk began, in order; an iterator over lists."""
 

@@ -16,8 +16,6 @@ what the `Call` holds.
 
 from collections.abc import Callable
 
-import msgspec
-
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import NO_OPTIONS, Call
 from quorate.kv.replies import Reply
@@ -31,10 +29,11 @@ ALWAYS = "*"
 """As `Command.value_option`: with or without options."""
 
 
-class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
+class Command:
     """One command.
 
     Attributes:
+        name: in lower case.
         syntax: see `Syntax`.
         flags: as Redis names them; `readonly` and `write` decide how it is run.
         group: the family that it belongs to.
@@ -46,20 +45,28 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         value_option: with it, a write answers with the value that its only key had.
     """
 
-    syntax: Syntax
-    flags: tuple[str, ...]
-    group: str
-    summary: str
-    level: int = 1
-    run: Run | None = None
-    is_write: bool = False
-    is_slow: bool = False
-    value_option: str = ""
-
-    @property
-    def name(self) -> str:
-        """Its name in lower case."""
-        return self.syntax.name
+    def __init__(
+        self,
+        syntax: Syntax,
+        flags: str,
+        summary: str,
+        *,
+        group: str,
+        level: int,
+        run: Run | None = None,
+        is_slow: bool = False,
+        value_option: str = "",
+    ) -> None:
+        self.name = syntax.name
+        self.syntax = syntax
+        self.flags = tuple(flags.split())
+        self.group = group
+        self.summary = summary
+        self.level = level
+        self.run = run
+        self.is_write = run is not None and "write" in self.flags
+        self.is_slow = is_slow
+        self.value_option = value_option
 
     @property
     def categories(self) -> tuple[str, ...]:
@@ -116,7 +123,7 @@ class Family:
 
     def add(self, syntax: str, flags: str, summary: str, *, level: int = 1) -> None:
         """Defines a command that is executed elsewhere."""
-        self._add(Syntax(syntax), flags, summary, level, None)
+        self._add(Command(Syntax(syntax), flags, summary, group=self.group, level=level))
 
     def command(
         self,
@@ -142,34 +149,20 @@ class Family:
         """
 
         def define(run: Run) -> Run:
-            parsed = Syntax(syntax, unknown_option)
-            self._add(
-                parsed, flags, summary, level, run, value_option=value_option, is_slow=is_slow
+            command = Command(
+                Syntax(syntax, unknown_option),
+                flags,
+                summary,
+                group=self.group,
+                level=level,
+                run=run,
+                is_slow=is_slow,
+                value_option=value_option,
             )
+            self._add(command)
             return run
 
         return define
 
-    def _add(
-        self,
-        syntax: Syntax,
-        flags: str,
-        summary: str,
-        level: int,
-        run: Run | None,
-        *,
-        value_option: str = "",
-        is_slow: bool = False,
-    ) -> None:
-        command = Command(
-            syntax=syntax,
-            flags=tuple(flags.split()),
-            group=self.group,
-            summary=summary,
-            level=level,
-            run=run,
-            is_write=run is not None and "write" in flags.split(),
-            is_slow=is_slow,
-            value_option=value_option,
-        )
+    def _add(self, command: Command) -> None:
         self.commands[command.name.upper().encode()] = command

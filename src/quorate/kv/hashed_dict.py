@@ -20,6 +20,8 @@ from typing import Generic, Self, TypeVar
 from weakref import ReferenceType, ref
 from zlib import crc32
 
+from mypy_extensions import mypyc_attr
+
 BUCKET_KEYS = 256
 """A bucket with more keys is split."""
 MERGED_KEYS = 64
@@ -40,10 +42,11 @@ _MAX_DEPTH = 20
 ValueT = TypeVar("ValueT")
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class HashedDict(Generic[ValueT]):
     """Values by key; none of them is None."""
 
-    __slots__ = ("__weakref__", "_deepest", "_depths", "_directory", "_length", "_shift", "_walk")
+    __slots__ = ("_deepest", "_depths", "_directory", "_length", "_shift", "_walk")
 
     def __init__(self) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
@@ -129,7 +132,7 @@ class HashedDict(Generic[ValueT]):
     def _split(self, place: int) -> None:
         if self._depths[place] == _HASH_BITS - self._shift:
             self._directory = [each for each in self._directory for _ in (0, 1)]
-            self._depths = bytearray([each for each in self._depths for _ in (0, 1)])
+            self._depths = bytearray([each for each in bytes(self._depths) for _ in (0, 1)])
             self._shift -= 1
             self._deepest = 0
             place *= 2
@@ -265,10 +268,9 @@ class HashedDict(Generic[ValueT]):
         return self._depths[place], self._directory[place].copy()
 
 
+@mypyc_attr(native_class=False)  # for weak references
 class Walk(Generic[ValueT]):
     """A walk over a `HashedDict` as it was when the walk began; an iterator over dicts."""
-
-    __slots__ = ("__weakref__", "_copies", "_of", "_position")
 
     def __init__(self, of: HashedDict[ValueT]) -> None:
         self._of = of

@@ -10,7 +10,6 @@ import msgspec
 
 from quorate.kv import level1, sections, transactions
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import (
     DEFAULT_MAX_VALUE_BYTES,
@@ -18,6 +17,7 @@ from quorate.kv.keyspace import (
     Call,
     Keyspace,
 )
+from quorate.kv.query import Query
 from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.kv.requests import (
     DROPPED_REPLY,
@@ -32,27 +32,6 @@ _decode = msgspec.msgpack.Decoder(
 ).decode
 
 
-class Query(msgspec.Struct, frozen=True, gc=False):
-    """A read.
-
-    Attributes:
-        command: what to execute.
-        words: its name and arguments.
-        database: the one that the connection has chosen.
-        max_reply_bytes: a reply must not be larger.
-    """
-
-    command: Command
-    words: list[bytes]
-    database: int = 0
-    max_reply_bytes: int = 32 * 1024 * 1024
-
-
-def read(*words: bytes, database: int = 0) -> Query:
-    """Returns the query of a command: its name in capitals, and arguments."""
-    return Query(COMMANDS[words[0]], [*words], database)
-
-
 class KeyValueMachine:
     """Executes commands.
 
@@ -62,9 +41,8 @@ class KeyValueMachine:
             to `LARGEST_VALUE_BYTES`.
     """
 
-    dropped_reply = DROPPED_REPLY
-
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
+        self.dropped_reply = DROPPED_REPLY
         self._keyspace = Keyspace(max_value_bytes)
         self._level = 1
         self._position = 0  # of the last command in its entry

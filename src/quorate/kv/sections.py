@@ -5,7 +5,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from quorate.kv.database import Changes, DatabaseWalk
+from quorate.kv.changes import Changes
+from quorate.kv.database import DatabaseWalk
 from quorate.kv.errors import MalformedError
 from quorate.kv.keyspace import Keyspace
 from quorate.kv.values import LargeHash, String, encodable, with_deadline

@@ -143,15 +143,6 @@ def setnx(call: Call, key: bytes, value: bytes) -> Reply:
     return 1
 
 
-def _set_expiring(
-    call: Call, key: bytes, time: int, value: bytes, unit: str, command: str
-) -> Reply:
-    if len(value) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
-    call.database.set(key, value, _deadline({unit: time}, call.time_ms, command))
-    return OK
-
-
 @STRINGS.command(
     "SETEX key seconds value",
     "write denyoom",
@@ -241,7 +232,7 @@ def _part(call: Call, key: bytes, start: int, end: int) -> bytes:
     value = string_in(call, key) or b""
     if start < 0 and end < 0 and start > end:
         return b""
-    start, end = (max(0, at + len(value) if at < 0 else at) for at in (start, end))
+    start, end = [max(0, at + len(value) if at < 0 else at) for at in (start, end)]
     return bytes(value[start : end + 1])
 
 

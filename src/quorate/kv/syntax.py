@@ -10,20 +10,15 @@ be missing. `key [key ...]` stands for one or several.
 
 import re
 from collections.abc import Iterator
+from typing import NamedTuple
 
-import msgspec
-
-from quorate.kv.errors import CommandError
-
-INTEGERS = frozenset(
-    {
-        *("count", "db", "decrement", "destination-db", "end", "increment", "index"),
-        *("milliseconds", "seconds", "start"),
-    }
+from quorate.kv.arguments import (
+    DATES,
+    INTEGERS,
+    KEYS,
+    parse_arguments,
 )
-"""Arguments with these names are integers, and so are those in `DATES`."""
-DATES = frozenset({"unix-time-milliseconds", "unix-time-seconds"})
-KEYS = frozenset({"destination", "destkey", "key", "key1", "key2", "newkey", "source"})
+from quorate.kv.errors import CommandError
 
 _is_integer = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch  # no blanks, plus or leading zeros
 MAX_INTEGER = 2**63 - 1
@@ -43,50 +38,7 @@ def parse_integer(argument: bytes) -> int:
     raise CommandError("value is not an integer or out of range")
 
 
-class Argument(msgspec.Struct, frozen=True, kw_only=True):
-    """One argument, or a group of them.
-
-    Attributes:
-        name: as in the syntax.
-        token: a word in capitals that comes first; empty if there is none.
-        is_optional: whether it may be missing.
-        is_multiple: whether it may be repeated.
-        is_choice: whether only one of `parts` may be given.
-        parts: the arguments of a group.
-    """
-
-    name: str
-    token: str = ""
-    is_optional: bool = False
-    is_multiple: bool = False
-    is_choice: bool = False
-    parts: tuple["Argument", ...] = ()
-
-    @property
-    def type(self) -> str:
-        """The type, as `COMMAND DOCS` names it."""
-        if self.parts:
-            return "oneof" if self.is_choice else "block"
-        if not self.name:
-            return "pure-token"
-        if self.name in DATES:
-            return "unix-time"
-        if self.name in INTEGERS:
-            return "integer"
-        if self.name in KEYS:
-            return "key"
-        return "pattern" if self.name == "pattern" else "string"
-
-    @property
-    def length(self) -> int:
-        """How many words it takes."""
-        if self.is_choice:
-            return min(part.length for part in self.parts)
-        own = sum(part.length for part in self.parts) if self.parts else int(bool(self.name))
-        return own + bool(self.token)
-
-
-class _Option(msgspec.Struct, frozen=True):
+class _Option(NamedTuple):
     """An option: the group of those that exclude each other, and the name of its value."""
 
     group: int
@@ -115,7 +67,7 @@ class Syntax:
         self._unknown_option = unknown_option
         words = re.findall(r"[\[\]|]|[^\s\[\]|]+", text)
         self.name: str = words[0].lower()
-        self.arguments, rest = _parse(words[1:])
+        self.arguments, rest = parse_arguments(words[1:])
         assert not rest, f"brackets in {text!r}"
         fixed = [argument for argument in self.arguments if not argument.is_optional]
         self._fixed = 1 + sum(argument.length for argument in fixed)
@@ -213,47 +165,6 @@ class Syntax:
             value = next(rest, None)
             if value is None:
                 raise CommandError("syntax error")
-            is_integer = option.value in INTEGERS | DATES
+            is_integer = option.value in INTEGERS or option.value in DATES
             options[token.decode()] = parse_integer(value) if is_integer else value
         return options
-
-
-def _parse(words: list[str]) -> tuple[tuple[Argument, ...], list[str]]:
-    """Parses words up to a `|`, a `]` or the end; returns the arguments and the other words."""
-    found: list[Argument] = []
-    while words and words[0] not in {"|", "]"}:
-        word, *words = words
-        if word == "[":
-            optional, words = _parse_brackets(words)
-            repeated = optional.parts or (optional,)
-            names = [argument.name for argument in repeated]
-            if optional.is_multiple and names == [each.name for each in found[-len(names) :]]:
-                found[-len(names) :] = [msgspec.structs.replace(optional, is_optional=False)]
-            else:
-                found.append(optional)
-        elif not word.isupper():
-            found.append(Argument(name=word))
-        elif words and words[0] not in {"|", "]", "["} and not words[0].isupper():
-            found.append(Argument(name=words.pop(0), token=word))
-        else:
-            found.append(Argument(name="", token=word))
-    return tuple(found), words
-
-
-def _parse_brackets(words: list[str]) -> tuple[Argument, list[str]]:
-    """Parses up to the closing bracket."""
-    choices: list[Argument] = []
-    separator = "|"
-    while separator == "|":
-        arguments, (separator, *words) = _parse(words)
-        if arguments[-1].name == "...":
-            several = _group(arguments[:-1])
-            return msgspec.structs.replace(several, is_optional=True, is_multiple=True), words
-        choices.append(_group(arguments))
-    if len(choices) > 1:
-        return Argument(name="", is_optional=True, is_choice=True, parts=tuple(choices)), words
-    return msgspec.structs.replace(choices[0], is_optional=True), words
-
-
-def _group(arguments: tuple[Argument, ...]) -> Argument:
-    return arguments[0] if len(arguments) == 1 else Argument(name="", parts=arguments)

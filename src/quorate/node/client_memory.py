@@ -12,8 +12,6 @@ There is also one limit on unanswered requests, most of which do not wait for a 
 from collections import OrderedDict
 from itertools import takewhile
 
-import msgspec
-
 from quorate.node.limits import NodeLimits
 from quorate.raft.deadlines import earliest
 
@@ -24,7 +22,7 @@ At level 1 no request is that large.
 """
 
 
-class _Unsent(msgspec.Struct):
+class _Unsent:
     """Replies that a client's socket has not taken.
 
     Attributes:
@@ -32,8 +30,9 @@ class _Unsent(msgspec.Struct):
         since: when the size last became smaller, in microseconds.
     """
 
-    size: int
-    since: int
+    def __init__(self, size: int, since: int) -> None:
+        self.size = size
+        self.since = since
 
 
 class ClientMemory:

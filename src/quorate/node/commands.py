@@ -12,7 +12,7 @@ from quorate.kv.definition import ALWAYS, Command, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
-from quorate.kv.machine import Query, read
+from quorate.kv.query import Query, read
 from quorate.kv.requests import Request as LoggedRequest
 from quorate.kv.requests import Transaction, Watched, encode_request
 from quorate.kv.transactions import TRANSACTED
@@ -20,7 +20,7 @@ from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
 from quorate.node.transactions import length_of_reply
-from quorate.wire.resp_large import RefusedRequest
+from quorate.wire.resp_limits import RefusedRequest
 
 Arguments = list[bytes]
 

@@ -10,8 +10,6 @@ have to wait are in a backlog, with everything behind them.
 
 from collections import deque
 
-import msgspec
-
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
@@ -31,7 +29,7 @@ from quorate.wire.resp_reply import RespVersion
 RequestKind = type[Request | ReadBeforeWrite | Immediate]
 
 
-class Slot(msgspec.Struct, eq=False):
+class Slot:
     """The place of one reply, or several, in the order of a connection's replies.
 
     Attributes:
@@ -49,16 +47,19 @@ class Slot(msgspec.Struct, eq=False):
         reply: encoded, once it is known.
     """
 
-    connection: "Connection"
-    kind: RequestKind
-    size: int
-    arrived_at: int
-    deadline: int
-    protocol: RespVersion
-    is_muted: bool = False
-    requests: int = 1
-    read: Read | None = None
-    reply: bytes | None = None
+    def __init__(
+        self, connection: "Connection", kind: RequestKind, size: int, arrived_at: int, deadline: int
+    ) -> None:
+        self.connection = connection
+        self.kind = kind
+        self.size = size
+        self.arrived_at = arrived_at
+        self.deadline = deadline
+        self.protocol: RespVersion = connection.state.protocol
+        self.is_muted = connection.state.muted_requests != 0
+        self.requests = 1
+        self.read: Read | None = None
+        self.reply: bytes | None = None
 
 
 class Connection:
@@ -206,9 +207,7 @@ class Connection:
 
     def new_slot(self, request: Request, *, size: int, now: int) -> Slot:
         """Adds a slot for the reply to a request."""
-        state, deadline = self.state, now + self._limits.command_timeout_us
-        is_muted = state.muted_requests != 0
-        slot = Slot(self, type(request), size, now, deadline, state.protocol, is_muted)
+        slot = Slot(self, type(request), size, now, now + self._limits.command_timeout_us)
         self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += size
@@ -292,7 +291,8 @@ class Connection:
             self._output.append(reply)
             self._unblock(len(reply))
             return
-        slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0, self.state.protocol, reply=reply)
+        slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0)
+        slot.reply = reply
         self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += ANSWER_BYTES
@@ -317,18 +317,18 @@ class Connection:
 
     def _collect(self) -> None:
         slots = self._slots
-        if not slots or slots[0].reply is None:
-            return
         size = 0
-        while slots and (reply := slots[0].reply) is not None:
-            self._output.append(reply)
-            size += len(reply)
+        while slots and slots[0].reply is not None:
             slot = slots.popleft()
+            assert slot.reply is not None
+            self._output.append(slot.reply)
+            size += len(slot.reply)
             self._pending -= slot.requests
             if slot.kind is Immediate:
                 self.pending_bytes -= slot.size
                 self._memory.pending_bytes -= slot.size
-        self._unblock(size)
+        if size:
+            self._unblock(size)
 
     def _unblock(self, size: int) -> None:
         self._sendable_bytes += size

@@ -2,11 +2,11 @@
 
 import functools
 
+from quorate.kv.arguments import Argument
 from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.help import help_on
 from quorate.kv.replies import Reply, SimpleString
-from quorate.kv.syntax import Argument
 from quorate.node.commands import Arguments, commands_at
 from quorate.node.requests import printable
 from quorate.wire.resp_reply import (

@@ -11,7 +11,7 @@ import msgspec
 
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import databases_at
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
@@ -21,38 +21,17 @@ from quorate.node.limits import NodeLimits
 from quorate.node.local_commands import LocalCommands
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
+from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request, pending_bytes
 from quorate.node.transactions import QUEUED
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_large import LargeRequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits
 from quorate.wire.resp_reply import encode_error, encode_reply
 
 _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
-
-
-class GatewayReady(msgspec.Struct):
-    """What the driver has to do for clients; each list is in order.
-
-    Attributes:
-        replies: to send: (connection id, bytes).
-        closing: connections to close when their replies are sent.
-        broken: connections to close when their replies are sent, although the client may still be
-            sending, because it has broken the protocol.
-        evicted: connections to close at once. The node has forgotten them.
-        killed: the same for those that another client has ended.
-        questions: commands to pass on to other members: (ticket, client address, command). Each
-            needs `question_answered`.
-    """
-
-    replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
-    closing: list[int] = msgspec.field(default_factory=list)
-    broken: list[int] = msgspec.field(default_factory=list)
-    evicted: list[int] = msgspec.field(default_factory=list)
-    killed: list[int] = msgspec.field(default_factory=list)
-    questions: list[tuple[int, str, tuple[bytes, ...]]] = msgspec.field(default_factory=list)
 
 
 class Gateway:
@@ -389,8 +368,10 @@ class Gateway:
         for connection_id in evicted:
             self.close_connection(connection_id, now)
         ready.evicted += evicted
-        if not self._memory.is_full_of_requests:
-            return
+        if self._memory.is_full_of_requests:
+            self._evict_for_requests(ready, now)
+
+    def _evict_for_requests(self, ready: GatewayReady, now: int) -> None:
         # A read that is ready has no deadline, and waits for as long as its client does not read.
         # This needs no deadline either: a turn follows when other requests are answered.
         for connection_id in self._memory.stalled(now):

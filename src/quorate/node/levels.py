@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.dates import Dates
 from quorate.raft.configuration import NodeId

@@ -2,8 +2,7 @@
 
 import msgspec
 
-from quorate.wire.resp_guard import RequestLimits
-from quorate.wire.resp_large import LargeRequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
 
 class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from quorate.clerk.addresses import check_advertised_address
 from quorate.kv.errors import CommandError
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.requests import printable
 from quorate.raft.configuration import (

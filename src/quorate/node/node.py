@@ -10,62 +10,34 @@ The same code runs on real sockets and disks (`runtime.driver`) and in the simul
 """
 
 import random
-from collections.abc import Callable
-from typing import Any
 
 import msgspec
 
-from quorate.kv.machine import KeyValueMachine, Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
-from quorate.node.gateway import Gateway, GatewayReady
+from quorate.node.gateway import Gateway
 from quorate.node.levels import ClusterLevel
 from quorate.node.local_commands import LocalCommands
 from quorate.node.members import Members
 from quorate.node.overview import Overview
-from quorate.node.own_session import EncodeReply, OwnSession
-from quorate.node.results import REMOVED, encode_not_leader, encode_write_reply
+from quorate.node.own_session import OwnSession
+from quorate.node.ready import GatewayReady, NodeReady
+from quorate.node.results import REMOVED, encode_not_leader
 from quorate.node.server_commands import ServerCommands
+from quorate.node.service import TABLE, Service
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo, NodeStatus
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState
-from quorate.replica.ready import ReplicaReady
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import LARGE_REPLICA_LIMITS, ReplicaLimits
-from quorate.replica.state_machine import StateMachine
 from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
 
 _REQUEST_IDS_PER_BOOT = 1 << 40
-
-
-class Service(msgspec.Struct, frozen=True):
-    """What a node replicates.
-
-    Clients on the network speak of the key/value table. Requests for other state machines come from
-    this process, by `Gateway.add_request`.
-
-    Attributes:
-        new_machine: makes an empty state machine.
-        encode_reply: turns a reply of the machine into one for the client.
-    """
-
-    new_machine: Callable[[], StateMachine[Any, Any]]
-    encode_reply: EncodeReply
-
-
-TABLE = Service(KeyValueMachine, encode_write_reply)
-"""The key/value table."""
-
-
-class NodeReady(msgspec.Struct, frozen=True):
-    """What the driver has to do, for other servers and the disk, and for clients."""
-
-    replica: ReplicaReady
-    clients: GatewayReady
 
 
 class Node:

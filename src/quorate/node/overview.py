@@ -6,7 +6,7 @@ import msgspec
 
 from quorate.clerk.addresses import parse_address
 from quorate.kv.keys import INTERNAL
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.levels import ClusterLevel
 from quorate.node.status import (
@@ -150,6 +150,7 @@ class Overview:
             pid=info.pid,
             connections=connections,
             version=info.version,
+            build=info.build,
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

@@ -14,8 +14,6 @@ more. Before that, repeating earlier writes may still execute it, in its place.
 from collections import deque
 from collections.abc import Callable, Iterator
 
-import msgspec
-
 from quorate.codec.batch import (
     OpenedSession,
     OpenSession,
@@ -27,6 +25,7 @@ from quorate.codec.batch import (
 from quorate.codec.crc32c import value as crc32c
 from quorate.node.connection import Slot
 from quorate.node.limits import NodeLimits
+from quorate.node.records import PendingWrite, SubmittedWrites
 from quorate.node.results import UNKNOWN, encode_write_reply
 from quorate.raft.configuration import NodeId
 from quorate.replica.outcomes import Completed
@@ -39,45 +38,6 @@ _NODE_BITS = 31
 
 EncodeReply = Callable[[bytes, RespVersion], bytes]
 """Turns a reply of the state machine into one for the client."""
-
-
-class PendingWrite(msgspec.Struct, eq=False):
-    """Writes of one plain connection that arrived together. They are submitted together.
-
-    Attributes:
-        slot: gets the replies.
-        commands: encoded for the state machine.
-        seq: number of the first command in the session; 0 before it has one.
-        submissions: how many submissions may have put the commands into a log.
-        replies: to the first commands, as far as they are known.
-    """
-
-    slot: Slot
-    commands: list[bytes]
-    seq: int = 0
-    submissions: int = 0
-    replies: tuple[bytes, ...] = ()
-
-    @property
-    def first_unanswered(self) -> int:
-        """The number of the first command without a known reply."""
-        return self.seq + len(self.replies)
-
-
-class _Attempt(msgspec.Struct, frozen=True):
-    """One submission of consecutive writes; without writes, it opens or keeps the session.
-
-    Attributes:
-        session: id of the session.
-        epoch: of the session; see `OwnSession._repeat`.
-        first_seq: number of the first command. Earlier commands of the first write are answered.
-        writes: the writes.
-    """
-
-    session: int
-    epoch: int
-    first_seq: int
-    writes: tuple[PendingWrite, ...]
 
 
 class OwnSession:
@@ -120,7 +80,7 @@ class OwnSession:
         self._epoch = 0
         self._retry_at = 0
         self._used_at = 0
-        self._attempts: dict[int, _Attempt] = {}
+        self._attempts: dict[int, SubmittedWrites] = {}
         self._settled: list[Slot] = []
 
     @property
@@ -134,7 +94,7 @@ class OwnSession:
 
     # ------------------------------------------------------------------ submitting
 
-    def take_submissions(self, now: int) -> Iterator[tuple[_Attempt, Operation]]:
+    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, Operation]]:
         """Yields what to submit now. Call `submitted` with the ticket of each."""
         if now < self._retry_at:
             return
@@ -143,22 +103,22 @@ class OwnSession:
                 self._opening = True
                 self._incarnation += 1
                 operation = OpenSession(owner=self._owner, incarnation=self._incarnation)
-                yield _Attempt(0, self._epoch, 0, ()), operation
+                yield SubmittedWrites(0, self._epoch, 0, ()), operation
             return
         for writes in _portions(self._take_unsubmitted()):
             first, answered = writes[0].first_unanswered, len(writes[0].replies)
             commands = [command for write in writes for command in write.commands]
             yield (
-                _Attempt(self._session, self._epoch, first, writes),
+                SubmittedWrites(self._session, self._epoch, first, writes),
                 self._submission(first, tuple(commands[answered:])),
             )
             self._used_at = now
         if now - self._used_at >= self._limits.session_keepalive_us:
             self._used_at = now
-            attempt = _Attempt(self._session, self._epoch, self._next_seq, ())
+            attempt = SubmittedWrites(self._session, self._epoch, self._next_seq, ())
             yield attempt, self._submission(self._next_seq, ())
 
-    def submitted(self, ticket: int, attempt: _Attempt) -> None:
+    def submitted(self, ticket: int, attempt: SubmittedWrites) -> None:
         """Notes the ticket of a submission."""
         self._attempts[ticket] = attempt
         for write in attempt.writes:
@@ -260,7 +220,7 @@ class OwnSession:
 
     def _take_outcomes(
         self,
-        attempt: _Attempt,
+        attempt: SubmittedWrites,
         outcomes: tuple[bytes | Refusal, ...],
         now: int,
         *,
@@ -296,7 +256,7 @@ class OwnSession:
         write: PendingWrite,
         position: int,
         outcomes: tuple[bytes | Refusal, ...],
-        attempt: _Attempt,
+        attempt: SubmittedWrites,
         now: int,
         *,
         from_peer: bool,
@@ -322,7 +282,7 @@ class OwnSession:
         if len(write.replies) == len(write.commands):
             self._settle(write, b"".join(write.replies))
 
-    def _repeat(self, attempt: _Attempt) -> None:
+    def _repeat(self, attempt: SubmittedWrites) -> None:
         if attempt.session == 0:
             self._opening = False
             self._incarnation -= 1  # the same incarnation gets the same session

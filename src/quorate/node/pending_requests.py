@@ -8,17 +8,16 @@ and after `command_timeout_us` without an outcome it is answered with an error.
 from collections import OrderedDict
 from itertools import count
 
-import msgspec
-
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.calls import Calls, PendingCall
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection import Connection, Slot
 from quorate.node.limits import NodeLimits
-from quorate.node.own_session import OwnSession, PendingWrite
+from quorate.node.own_session import OwnSession
 from quorate.node.questions import Questions
-from quorate.node.reads_with_writes import PendingRead, ReadsWithWrites
+from quorate.node.reads_with_writes import ReadsWithWrites
+from quorate.node.records import PendingQuestion, PendingRead, PendingWrite
 from quorate.node.requests import Call, Question, Read, ReadBeforeWrite, Request, Write
 from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.raft.deadlines import earliest
@@ -38,12 +37,6 @@ from quorate.wire.resp_reply import encode_reply
 
 MAX_JOINED_BYTES = 64 * 1024
 """Writes of a connection that arrive together are submitted as one up to this size."""
-
-
-class PendingQuestion(msgspec.Struct, frozen=True):
-    """A command that another member is to answer."""
-
-    ticket: int
 
 
 PendingRequest = PendingWrite | PendingCall | PendingRead | PendingQuestion

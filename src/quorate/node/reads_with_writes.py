@@ -8,35 +8,17 @@ all earlier writes are answered.
 
 from itertools import islice
 
-import msgspec
-
-from quorate.kv.machine import Query, read
+from quorate.kv.query import Query, read
 from quorate.kv.replies import Reply
 from quorate.kv.strings import STRINGS
-from quorate.node.connection import Connection, Slot
+from quorate.node.connection import Connection
 from quorate.node.limits import NodeLimits
-from quorate.node.own_session import PendingWrite
+from quorate.node.records import PendingRead, PendingWrite
 from quorate.node.requests import Read
 from quorate.replica.replica import Replica
 
 _VALUES = (STRINGS.commands[b"GET"], STRINGS.commands[b"MGET"])
 """The reads that answer with whole values."""
-
-
-class PendingRead(msgspec.Struct, frozen=True):
-    """A read that may not be answered yet.
-
-    Attributes:
-        ticket: at the replica.
-        slot: gets the reply.
-        read: the request.
-        reserved_bytes: for the reply, if the read runs with a write.
-    """
-
-    ticket: int
-    slot: Slot
-    read: Read
-    reserved_bytes: int = 0
 
 
 class ReadsWithWrites:

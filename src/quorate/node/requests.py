@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from quorate.codec.batch import Operation
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 
 REQUEST_BYTES = 400

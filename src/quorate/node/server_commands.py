@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import OK, Reply, SimpleString
 from quorate.kv.syntax import parse_integer
 from quorate.node.commands import Arguments

@@ -114,6 +114,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         election_timeout_ms: its `--election-timeout-ms`; 0 if an earlier release has answered.
         level: of the cluster, as far as it has applied the log.
         latest_level: the latest one that it knows.
+        build: whether its core is `compiled` or `interpreted`.
     """
 
     id: int
@@ -151,6 +152,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     election_timeout_ms: int = 0
     level: int = 1
     latest_level: int = 1
+    build: str = "interpreted"
 
 
 class Statistics(msgspec.Struct):
@@ -187,6 +189,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     data_id: str = ""
     pid: int = 0
     version: str = ""
+    build: str = "interpreted"
     started_ms: int = 0
     measure_memory: Callable[[], int] = _no_bytes
     client_sockets: tuple[str, ...] = ()

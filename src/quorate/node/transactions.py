@@ -13,7 +13,7 @@ import msgspec
 
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
-from quorate.kv.machine import Query
+from quorate.kv.query import Query
 from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
 from quorate.kv.requests import Transaction, Watched, encode_request
 from quorate.kv.transactions import TRANSACTED

@@ -7,6 +7,8 @@ do. Times are integer microseconds of any monotonic clock.
 docs/raft.md tells where this differs from the paper, and why.
 """
 
+from mypy_extensions import mypyc_attr
+
 from quorate.raft.commitment import advanced_commit_index
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.deadlines import earliest
@@ -38,6 +40,7 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.raft.votes import is_vote_for
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Raft(ServerState):
     """One server of the cluster: what changes its state. Its state and questions: `ServerState`."""
 

@@ -197,7 +197,7 @@ class RaftLog:
         behind = [known for known in self._configurations if snapshot.index < known[0]]
         self._configurations = [
             (snapshot.index, snapshot.configuration),
-            *(known for known in behind if known[0] <= self.last_index),
+            *[known for known in behind if known[0] <= self.last_index],
         ]
         self.configuration = self._configurations[-1][1]
 

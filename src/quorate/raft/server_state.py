@@ -6,6 +6,8 @@ integer microseconds of any monotonic clock.
 
 import random
 
+from mypy_extensions import mypyc_attr
+
 from quorate.raft.acceptance import Acceptance
 from quorate.raft.clock import ClusterClock
 from quorate.raft.configuration import Configuration, Membership, NodeId
@@ -26,6 +28,7 @@ from quorate.raft.votes import Votes
 Role = Follower | PreCandidate | Candidate | Leader
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class ServerState:
     """The state of one server.
 

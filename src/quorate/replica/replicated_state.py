@@ -7,7 +7,7 @@ applied as many. It knows neither leaders nor waiting clients, nor what a comman
 import hashlib
 from collections.abc import Iterator
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
 from typing import Generic, TypeVar
 
 import msgspec
@@ -50,10 +50,7 @@ def _assemble(
     number, size = 1, 0
     of_sessions: list[bytes] = []
     of_machine: list[bytes] = []
-    tagged = chain(
-        ((of_sessions, section) for section in sessions),
-        ((of_machine, section) for section in machine),
-    )
+    tagged = chain(zip(repeat(of_sessions), sessions), zip(repeat(of_machine), machine))
     for part, section in tagged:
         if not section:
             yield section

@@ -1,19 +1,15 @@
 """One session: which of its writes were executed, and the replies to them."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from quorate.codec.batch import Outcome, Refusal
-from quorate.codec.crc32c import value as crc32c
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES
 
 _SESSION_BYTES = 32
 _REPLY_BYTES = 16
 """Approximate sizes in a snapshot, without the bytes of the replies."""
-
-_MAX_SEQ = 2**63 - 1  # greater numbers are beyond every window, so that all stored ones encode
 
 
 class Session(msgspec.Struct, array_like=True):
@@ -92,46 +88,13 @@ class Session(msgspec.Struct, array_like=True):
                 self.stored[seq] = (checksum, marker)
                 self.reply_bytes -= len(reply) - len(marker)
 
-    def execute(
-        self,
-        commands: tuple[bytes, ...],
-        first_seq: int,
-        limits: SessionLimits,
-        apply: Callable[[bytes], bytes],
-        before: Callable[[int], None] | None,
-    ) -> tuple[Outcome, ...]:
-        """Executes those commands that may be executed now, in order."""
-        acked, last_seq, reply_bytes = self.acked, self.last_seq, self.reply_bytes
-        stored = self.stored
-        ordered = self.is_ordered
-        window = limits.ordered_window if ordered else limits.window
-        last_in_window = min(acked + window, _MAX_SEQ)
-        max_reply_bytes = limits.ordered_reply_bytes if ordered else limits.reply_bytes
-        outcomes: list[Outcome] = []
-        outcome: Outcome
-        for seq, command in enumerate(commands, first_seq):
-            if seq <= acked:
-                outcome = Refusal.STALE
-            elif seq > last_in_window:
-                outcome = Refusal.BEYOND_WINDOW
-            elif seq in stored:
-                checksum, reply = stored[seq]
-                outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
-            elif ordered and seq != last_seq + 1:
-                outcome = Refusal.OUT_OF_ORDER
-            elif reply_bytes >= max_reply_bytes:
-                outcome = Refusal.BEYOND_WINDOW
-            else:
-                if before is not None:
-                    before(seq)
-                outcome = apply(command)
-                stored[seq] = (crc32c(command), outcome)
-                reply_bytes += len(outcome)
-                if ordered:
-                    last_seq = seq
-            outcomes.append(outcome)
-        self.last_seq, self.reply_bytes = last_seq, reply_bytes
-        return tuple(outcomes)
+
+class FrozenSessions(dict[int, Session | None]):
+    """The sessions as of the beginning of a snapshot, by id, in the order of their table.
+
+    A session that is about to change is replaced here by a copy, and one that is already in the
+    snapshot by None.
+    """
 
 
 class SessionSection(msgspec.Struct, frozen=True, array_like=True):

@@ -14,6 +14,7 @@ a lost write holds back the later ones.
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
+from weakref import ReferenceType, ref
 
 import msgspec
 
@@ -28,7 +29,7 @@ from quorate.codec.batch import (
 )
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
-from quorate.replica.session import Session, SessionSection
+from quorate.replica.session import FrozenSessions, Session, SessionSection
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES
 
@@ -38,6 +39,8 @@ FREED_PER_STEP = 100
 MAX_REPLY_BYTES = 64 * 1024 * 1024
 """From level 2 on, the stored replies of all clients' sessions together are no longer than this."""
 
+
+_MAX_SEQ = 2**63 - 1  # greater numbers are beyond every window, so that all stored ones encode
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(SessionSection)
@@ -65,10 +68,7 @@ class SessionTable:
         self._id_of_owner: dict[int, int] = {}
         self._reply_bytes = 0  # of the sessions of clients
         self._dropped_reply: bytes | None = None
-        # While a snapshot is under way: the sessions as of its beginning, in the same order. A
-        # session that is about to change is replaced here by a copy, and one that is already in the
-        # snapshot by None.
-        self._frozen: dict[int, Session | None] | None = None
+        self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -151,8 +151,8 @@ class SessionTable:
         self._touch(session, time_ms)
         before_bytes = session.reply_bytes
         session.acknowledge(submission.acked)
-        outcomes = session.execute(
-            submission.commands, submission.first_seq, self._limits, apply, before
+        outcomes = _execute(
+            session, submission.commands, submission.first_seq, self._limits, apply, before
         )
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
@@ -197,10 +197,9 @@ class SessionTable:
         most one such iterator is in use at a time; it can be dropped.
         """
         assert self._frozen is None, "a snapshot is under way already"
-        self._frozen = {session.id: session for session in self._sessions.values()}
-        walk = self._walk(self._frozen)
-        next(walk)
-        return walk
+        frozen = FrozenSessions({session.id: session for session in self._sessions.values()})
+        self._walked = ref(frozen)
+        return self._walk(frozen)
 
     def restore(self, section: bytes) -> None:
         """Takes in the next section of a snapshot, on a new table.
@@ -237,33 +236,30 @@ class SessionTable:
             checksum.update(_encoder.encode(session))
         return checksum.digest()
 
-    def _walk(self, frozen: dict[int, Session | None]) -> Iterator[bytes]:
-        """Yields an empty section, and then those of the snapshot.
+    def _walk(self, frozen: FrozenSessions) -> Iterator[bytes]:
+        """Yields the sections of a snapshot."""
+        sessions: list[Session] = []
+        size = 0
+        for session in frozen.values():
+            assert session is not None
+            is_large = session.snapshot_bytes > SECTION_BYTES
+            # The copy of a large session is kept until its pieces are fetched. Each piece ends a
+            # section, because its `snapshot_bytes` is that of the whole session.
+            pieces = session.copy().pieces() if is_large else iter([session])
+            frozen[session.id] = None
+            for piece in pieces:
+                sessions.append(piece)
+                size += piece.snapshot_bytes
+                if size >= SECTION_BYTES:
+                    yield _encoder.encode(SessionSection(self._limits, sessions))
+                    sessions, size = [], 0
+        if sessions or not frozen:
+            yield _encoder.encode(SessionSection(self._limits, sessions))
+        self._walked = None
 
-        `snapshot` fetches the empty one, because only a generator that has begun runs its `finally`
-        when it is dropped.
-        """
-        try:
-            yield b""
-            sessions: list[Session] = []
-            size = 0
-            for session in frozen.values():
-                assert session is not None
-                is_large = session.snapshot_bytes > SECTION_BYTES
-                # The copy of a large session is kept until its pieces are fetched. Each piece ends
-                # a section, because its `snapshot_bytes` is that of the whole session.
-                pieces = session.copy().pieces() if is_large else [session]
-                frozen[session.id] = None
-                for piece in pieces:
-                    sessions.append(piece)
-                    size += piece.snapshot_bytes
-                    if size >= SECTION_BYTES:
-                        yield _encoder.encode(SessionSection(self._limits, sessions))
-                        sessions, size = [], 0
-            if sessions or not frozen:
-                yield _encoder.encode(SessionSection(self._limits, sessions))
-        finally:
-            self._frozen = None
+    @property
+    def _frozen(self) -> FrozenSessions | None:
+        return None if self._walked is None else self._walked()
 
     def _keep_for_snapshot(self, session: Session) -> None:
         """Copies a session that is about to change, if a snapshot still needs it."""
@@ -293,3 +289,45 @@ class SessionTable:
             return False
         self._end(longest_idle)
         return True
+
+
+def _execute(
+    session: Session,
+    commands: tuple[bytes, ...],
+    first_seq: int,
+    limits: SessionLimits,
+    apply: Callable[[bytes], bytes],
+    before: Callable[[int], None] | None,
+) -> tuple[Outcome, ...]:
+    """Executes those commands that may be executed now, in order."""
+    acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
+    stored = session.stored
+    ordered = session.is_ordered
+    window = limits.ordered_window if ordered else limits.window
+    last_in_window = min(acked + window, _MAX_SEQ)
+    max_reply_bytes = limits.ordered_reply_bytes if ordered else limits.reply_bytes
+    outcomes: list[Outcome] = []
+    outcome: Outcome
+    for seq, command in enumerate(commands, first_seq):
+        if seq <= acked:
+            outcome = Refusal.STALE
+        elif seq > last_in_window:
+            outcome = Refusal.BEYOND_WINDOW
+        elif seq in stored:
+            checksum, reply = stored[seq]
+            outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
+        elif ordered and seq != last_seq + 1:
+            outcome = Refusal.OUT_OF_ORDER
+        elif reply_bytes >= max_reply_bytes:
+            outcome = Refusal.BEYOND_WINDOW
+        else:
+            if before is not None:
+                before(seq)
+            outcome = apply(command)
+            stored[seq] = (crc32c(command), outcome)
+            reply_bytes += len(outcome)
+            if ordered:
+                last_seq = seq
+        outcomes.append(outcome)
+    session.last_seq, session.reply_bytes = last_seq, reply_bytes
+    return tuple(outcomes)

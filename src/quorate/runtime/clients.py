@@ -10,7 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol, cast
 
-from quorate.node.gateway import Gateway, GatewayReady
+from quorate.node.gateway import Gateway
+from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.runtime.clock import monotonic_us
 

@@ -21,6 +21,7 @@ from typing import NamedTuple, Self
 import msgspec
 
 from quorate.clerk.errors import UnavailableError
+from quorate.compilation import COMPILE_VARIABLE
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.runtime.ask import ask_statuses, leader_among
@@ -169,7 +170,11 @@ class LocalCluster:
                     stderr=log,
                     # Ctrl-C at the terminal is for the parent, which then stops its nodes.
                     process_group=0,
-                    env={k: v for k, v in os.environ.items() if not k.startswith("QUORATE_")},
+                    env={
+                        name: value
+                        for name, value in os.environ.items()
+                        if name == COMPILE_VARIABLE or not name.startswith("QUORATE_")
+                    },
                 )
         except OSError as error:
             raise LocalClusterError(

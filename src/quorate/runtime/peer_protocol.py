@@ -14,7 +14,7 @@ from quorate.runtime.tcp import keep_alive
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
 from quorate.wire.peer_hello import Hello, Refusal
 from quorate.wire.peer_link import PeerConnection
-from quorate.wire.resp_large import LARGEST_REQUEST_BYTES
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 HANDSHAKE_TIMEOUT_S = 5.0
 """A connection is aborted if it takes longer to be made, or until the other side's hello."""

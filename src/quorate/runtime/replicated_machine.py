@@ -19,8 +19,9 @@ import msgspec
 
 from quorate.clerk.errors import NotExecutedError, OutcomeUnknownError, exception_of
 from quorate.kv.replies import ErrorReply
-from quorate.node.node import Node, Service
+from quorate.node.node import Node
 from quorate.node.requests import REQUEST_BYTES, Read, Request, Write
+from quorate.node.service import Service
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
@@ -105,7 +106,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
                 f"a command has at most {self._settings.limits.max_value_bytes} bytes, not "
                 f"{len(command)}"
             )
-        reply = await self._call(Write(command), size=len(command))
+        reply = await self._call(Write(_as_bytes(command)), size=len(command))
         assert isinstance(reply, bytes)
         return reply
 
@@ -283,6 +284,11 @@ class _QueryError(msgspec.Struct, frozen=True):
     error: Exception
 
 
+def _as_bytes(data: bytes | bytearray | memoryview) -> bytes:
+    """Accepts a bytearray or a memoryview too, which the compiled core would refuse."""
+    return data if isinstance(data, bytes) else bytes(memoryview(data))
+
+
 class _Machine(Generic[QueryT, ResultT]):
     """A user's machine. An error in `query` concerns its caller alone, and not the node."""
 
@@ -290,7 +296,7 @@ class _Machine(Generic[QueryT, ResultT]):
         self._machine = machine
 
     def apply(self, command: bytes) -> bytes:
-        return self._machine.apply(command)
+        return _as_bytes(self._machine.apply(command))
 
     def query(self, query: QueryT, /) -> ResultT | _QueryError:
         try:
@@ -299,7 +305,7 @@ class _Machine(Generic[QueryT, ResultT]):
             return _QueryError(error)
 
     def snapshot(self) -> Iterator[bytes]:
-        return self._machine.snapshot()
+        return map(_as_bytes, self._machine.snapshot())
 
     def restore(self, section: bytes) -> None:
         self._machine.restore(section)

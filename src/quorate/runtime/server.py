@@ -15,6 +15,7 @@ import msgspec
 import uvloop
 
 from quorate.codec import crc32c
+from quorate.compilation import BUILD, advice_on_speed
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo
@@ -233,6 +234,7 @@ def _node_info(
         data_id=identity.data_id,
         pid=os.getpid(),
         version=version("quorate"),
+        build=BUILD,
         started_ms=wall_clock_ms(),
         measure_memory=resident_bytes,
         client_sockets=clients.addresses,
@@ -269,6 +271,8 @@ def _log_start(info: NodeInfo, node: NodeId) -> None:
     if (info.client_sockets, info.peer_sockets) != ((info.client_address,), (info.peer_address,)):
         listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
         log.info("it listens on %s for clients and on %s for peers", *listening)
+    for line in advice_on_speed():
+        log.info(line)
 
 
 async def _found(driver: Driver, identity: Identity, stop: _Stop) -> None:

@@ -36,7 +36,7 @@ def segment_name(number: int) -> str:
 
 def segment_numbers(disk: Disk) -> list[int]:
     """The numbers of all segments on the disk, ascending."""
-    matches = (_NAME.fullmatch(name) for name in disk.names())
+    matches = map(_NAME.fullmatch, disk.names())
     return sorted(int(match[1]) for match in matches if match)
 
 

@@ -36,7 +36,7 @@ from quorate.wire.peer_hello import (
     encode_refusal,
 )
 from quorate.wire.pieces import LARGE_MESSAGE_BYTES, PieceReceiver, PieceSender
-from quorate.wire.resp_large import LARGEST_REQUEST_BYTES
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 MAGIC = b"QUORATE\n"
 """The first bytes in each direction; they tell a server of Quorate from any other program."""

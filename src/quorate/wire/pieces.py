@@ -13,8 +13,7 @@ then the window shrinks.
 
 import io
 from collections import deque
-
-import msgspec
+from typing import NamedTuple
 
 from quorate.wire.peer_frame import FrameError, FrameKind, encode_frame
 
@@ -39,7 +38,7 @@ PIECES_BEFORE_NEW_LATENCY = 16
 _RECEIPT_BYTES = 8
 
 
-class _Message(msgspec.Struct, gc=False):
+class _Message:
     """A message that has not been sent completely.
 
     Attributes:
@@ -48,9 +47,10 @@ class _Message(msgspec.Struct, gc=False):
         sent: how many bytes were sent.
     """
 
-    parts: tuple[bytes, ...]
-    length: int
-    sent: int = 0
+    def __init__(self, parts: tuple[bytes, ...], length: int) -> None:
+        self.parts = parts
+        self.length = length
+        self.sent = 0
 
     def take(self, length: int) -> bytes:
         """Returns the next bytes."""
@@ -65,7 +65,7 @@ class _Message(msgspec.Struct, gc=False):
         return b"".join(pieces)
 
 
-class _SentPiece(msgspec.Struct, frozen=True, gc=False):
+class _SentPiece(NamedTuple):
     """A piece without a receipt.
 
     Attributes:

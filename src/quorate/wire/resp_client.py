@@ -14,7 +14,7 @@ import msgspec
 
 from quorate.kv.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_large import LARGEST_REQUEST_BYTES
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 from quorate.wire.resp_patterns import read_number
 
 ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"

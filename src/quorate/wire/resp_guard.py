@@ -11,47 +11,15 @@ That scan can stop at any byte and resume when more bytes have arrived, so a req
 slowly is not scanned again from its beginning.
 """
 
-import msgspec
-
 from quorate.wire.errors import ProtocolError, TooLargeError
+from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_patterns import (
-    SMALL_BULK_BYTES,
-    SMALL_REQUEST_ARGUMENTS,
-    SMALL_REQUEST_BYTES,
     match_small_requests,
     read_number,
     small_bulk_runs,
 )
 
 _DOLLAR = ord("$")
-
-
-class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a client may send at level 1. Beyond it, the connection ends with a protocol error.
-
-    From level 2 on, a larger request is read by `resp_large`.
-
-    The limits on keys and values are narrower and belong to the commands. These bound the memory
-    that one connection can take before any command is executed.
-
-    Attributes:
-        max_arguments: of one request, the command's name included.
-        max_bulk_bytes: of one argument.
-        max_request_bytes: of one request with its framing, and so of the incomplete request that a
-            connection buffers.
-        max_inline_bytes: of one inline command.
-    """
-
-    max_arguments: int = 65_536
-    max_bulk_bytes: int = 2 * 1024 * 1024
-    max_request_bytes: int = 8 * 1024 * 1024
-    max_inline_bytes: int = 64 * 1024
-
-    def __post_init__(self) -> None:
-        # Small requests are accepted by their pattern alone, so they must be within the limits.
-        assert self.max_arguments >= SMALL_REQUEST_ARGUMENTS
-        assert self.max_bulk_bytes >= SMALL_BULK_BYTES
-        assert self.max_request_bytes >= SMALL_REQUEST_BYTES + self.max_bulk_bytes
 
 
 class RequestGuard:

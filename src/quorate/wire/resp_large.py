@@ -11,45 +11,11 @@ of its large value. Its rest is read and dropped, so that the connection stays o
 import io
 import re
 
-import msgspec
-
 from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_limits import LargeRequestLimits
 from quorate.wire.resp_patterns import read_number
 
 _small_header = re.compile(rb"\$([0-9]{1,3})\r\n").match
-
-MIB = 1024 * 1024
-LARGEST_REQUEST_BYTES = 65 * MIB
-"""No request has longer arguments in total: a value of 64 MiB, its key, and the other words."""
-
-
-class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a client may send from level 2 on. A larger request is refused and skipped.
-
-    Attributes:
-        max_arguments: of one request, the command's name included.
-        max_argument_bytes: of one argument.
-        max_request_bytes: of all arguments of one request.
-        max_skipped_bytes: of the arguments of a refused request. A larger one is a protocol error,
-            which ends the connection.
-    """
-
-    max_arguments: int = 100_000
-    max_argument_bytes: int = 64 * MIB
-    max_request_bytes: int = LARGEST_REQUEST_BYTES
-    max_skipped_bytes: int = 512 * MIB
-
-
-class RefusedRequest(list[bytes]):
-    """Stands for a refused request, in its place among the others. No command has its name.
-
-    Args:
-        reason: for the client.
-    """
-
-    def __init__(self, reason: str) -> None:
-        super().__init__([b""])
-        self.reason = reason
 
 
 class LargeRequest:

@@ -16,8 +16,9 @@ from typing import NoReturn
 import hiredis
 
 from quorate.wire.errors import ProtocolError, TooLargeError
-from quorate.wire.resp_guard import RequestGuard, RequestLimits
-from quorate.wire.resp_large import LargeRequest, LargeRequestLimits, RefusedRequest
+from quorate.wire.resp_guard import RequestGuard
+from quorate.wire.resp_large import LargeRequest
+from quorate.wire.resp_limits import LargeRequestLimits, RefusedRequest, RequestLimits
 from quorate.wire.resp_patterns import read_number
 
 _STAR = ord("*")

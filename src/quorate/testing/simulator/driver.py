@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from quorate.node.gateway import GatewayReady
 from quorate.node.node import Node
+from quorate.node.ready import GatewayReady
 from quorate.raft.configuration import NodeId
 from quorate.raft.ready import Envelope, LogWrite
 from quorate.replica.ready import ReplicaReady

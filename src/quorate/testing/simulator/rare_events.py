@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from quorate.clerk.writes import Writes
 from quorate.codec.batch import Refusal, RefusedSession
+from quorate.compilation import IS_COMPILED
 from quorate.node.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.acceptance import Acceptance
@@ -264,7 +265,10 @@ RARE_EVENTS = (
 
 @contextlib.contextmanager
 def count_rare_events() -> Iterator[Counter[str]]:
-    """Counts rare events, by name, until the context is left."""
+    """Counts rare events, by name, until the context is left; none if the core is compiled."""
+    if IS_COMPILED:  # its functions call each other directly, past any wrapper
+        yield Counter()
+        return
     counts: Counter[str] = Counter({event.name: 0 for event in RARE_EVENTS})
     by_function: defaultdict[tuple[object, str], list[RareEvent]] = defaultdict(list)
     for event in RARE_EVENTS:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from quorate.clerk.settings import ClerkSettings
-from quorate.kv.machine import read
+from quorate.kv.query import read
 from quorate.node.node import Node
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import click
 
+from quorate.compilation import IS_COMPILED
 from quorate.testing.simulator.faults import KINDS
 from quorate.testing.simulator.rare_events import RARE_EVENTS
 from quorate.testing.simulator.run import Report
@@ -37,6 +38,9 @@ def print_summary(results: Sequence[RunResult]) -> None:
             middle = int(statistics.median(values))
             click.echo(f"{name:<50} {middle:>9,} {values[0]:>9,} {values[-1]:>9,}")
     _print_coverage("faults", KINDS, [result.faults for result in results])
+    if IS_COMPILED:
+        click.echo("\nrare events are counted in the source only: set QUORATE_COMPILE=0 for that")
+        return
     names = [event.name for event in RARE_EVENTS]
     _print_coverage("rare events", names, [result.rare_events for result in results])
 

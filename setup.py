@@ -1,0 +1,77 @@
+"""Compiles the core with mypyc if `QUORATE_COMPILE` is 1. pyproject.toml has everything else.
+
+CONTRIBUTING.md has the rules for compiled modules.
+"""
+
+import ast
+import contextlib
+import io
+import json
+import os
+import sys
+import tomllib
+import zlib
+from pathlib import Path
+
+from setuptools import Extension, setup
+
+PACKAGE = Path("src/quorate")
+MYPY_OPTIONS = (
+    "--follow-imports=silent",  # other modules, and other versions of libraries, stop no build
+    "--no-warn-unused-ignores",
+    "--warn-unreachable",  # mypyc makes such a line raise an error, even if mypy is mistaken
+)
+
+
+def compiled_sources() -> list[Path]:
+    """Returns the modules that pyproject.toml names."""
+    folders = tomllib.loads(Path("pyproject.toml").read_text())["tool"]["quorate"]["compiled"]
+    return [PACKAGE / folder / f"{name}.py" for folder, names in folders.items() for name in names]
+
+
+def refuse_structs(source: Path) -> None:
+    """Ends the build at a struct: mypyc would drop its options, and so change its encoding."""
+    for node in ast.walk(ast.parse(source.read_bytes())):
+        if isinstance(node, ast.ClassDef) and (
+            node.keywords or any(ast.unparse(base).endswith("Struct") for base in node.bases)
+        ):
+            sys.exit(f"{source}:{node.lineno}: move {node.name} to a module that is not compiled")
+
+
+def extensions(sources: list[Path]) -> list[Extension]:
+    """Translates the modules to C: one library, so that they call each other directly."""
+    from mypyc.build import mypycify  # noqa: PLC0415 - only there if it is needed
+
+    for source in sources:
+        refuse_structs(source)
+    version = f"--python-version={sys.version_info.major}.{sys.version_info.minor}"
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        try:
+            modules = mypycify(
+                [
+                    *MYPY_OPTIONS,
+                    version,
+                    *map(str, sources),
+                ],
+                opt_level="2",
+                debug_level="0",
+                group_name="quorate.core",
+                target_dir="build/mypyc",
+            )
+        finally:
+            sys.stderr.write(output.getvalue())
+    if "warning:" in output.getvalue():
+        sys.exit("the compiled code would differ from its source: change the lines named above")
+    for module in modules:  # functions that are not exported are called without a look-up
+        module.extra_compile_args = [*module.extra_compile_args, "-fvisibility=hidden"]
+    return modules
+
+
+if os.environ.get("QUORATE_COMPILE") == "1":
+    sources = compiled_sources()
+    checksums = {str(each.relative_to(PACKAGE)): zlib.crc32(each.read_bytes()) for each in sources}
+    setup(ext_modules=extensions(sources), options={"build_ext": {"parallel": os.cpu_count()}})
+    if "--inplace" in sys.argv:
+        (PACKAGE / "compiled.json").write_text(json.dumps(checksums))  # for `quorate.compilation`
+else:
+    setup()

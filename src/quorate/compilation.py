@@ -1,0 +1,74 @@
+"""Decides whether the core runs compiled or from its source, before any of it is imported.
+
+A compiled module lies beside its source, and Python prefers it. The source runs instead if
+`QUORATE_COMPILE` is 0, or if it has changed since `make compile`.
+"""
+
+import json
+import os
+import sys
+import sysconfig
+import zlib
+from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
+from pathlib import Path
+
+COMPILE_VARIABLE = "QUORATE_COMPILE"
+
+_PACKAGE = Path(__file__).parent
+
+
+def _is_outdated() -> bool:
+    """Whether a module was changed after it was compiled in a checkout."""
+    record = _PACKAGE / "compiled.json"  # written by setup.py; a wheel has none
+    if not record.exists():
+        return False
+    try:
+        return any(
+            zlib.crc32((_PACKAGE / name).read_bytes()) != checksum
+            for name, checksum in json.loads(record.read_bytes()).items()
+        )
+    except (FileNotFoundError, ValueError):  # a module is gone, or the build did not finish
+        return True
+
+
+def _hide_compiled_modules() -> None:
+    for folder in map(str, filter(Path.is_dir, _PACKAGE.iterdir())):
+        sys.path_importer_cache[folder] = FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
+
+
+def _reason_to_interpret() -> str:
+    """Chooses the source if there is a reason; returns it with what to do, else nothing."""
+    if not (_PACKAGE / f"core__mypyc{EXTENSION_SUFFIXES[0]}").exists():
+        return "run `make compile` in a checkout, or install Quorate where there is a C compiler"
+    if os.environ.get(COMPILE_VARIABLE) == "0":
+        reason = f"{COMPILE_VARIABLE} is 0"
+    elif _is_outdated():
+        reason = "its source has changed, so run `make compile` again"
+    else:
+        return ""
+    _hide_compiled_modules()
+    return reason
+
+
+_REASON = _reason_to_interpret()
+IS_COMPILED = not _REASON
+BUILD = "compiled" if IS_COMPILED else "interpreted"
+
+
+def _is_python_optimised() -> bool:
+    # Debian and Ubuntu optimise theirs, but record the options of another build.
+    options = sysconfig.get_config_var("CONFIG_ARGS") or ""
+    return "--enable-optimizations" in options or sys.base_prefix == "/usr"
+
+
+def advice_on_speed() -> list[str]:
+    """Returns a line for each way in which this installation is slower than it could be."""
+    lines = []
+    if not IS_COMPILED:
+        lines.append(f"the core is interpreted, which costs about a third of its speed: {_REASON}")
+    if not _is_python_optimised():
+        lines.append(
+            "this Python was built without --enable-optimizations, which costs 5 to 20 % of the "
+            "speed: that of a Linux distribution or of the container image `python` is faster"
+        )
+    return lines

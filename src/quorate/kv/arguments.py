@@ -1,0 +1,99 @@
+"""The arguments that a line of syntax names; `syntax` explains such lines, and checks calls."""
+
+import msgspec
+
+INTEGERS = frozenset(
+    {
+        *("count", "db", "decrement", "destination-db", "end", "increment", "index"),
+        *("milliseconds", "seconds", "start"),
+    }
+)
+"""Arguments with these names are integers, and so are those in `DATES`."""
+
+DATES = frozenset({"unix-time-milliseconds", "unix-time-seconds"})
+
+KEYS = frozenset({"destination", "destkey", "key", "key1", "key2", "newkey", "source"})
+
+
+class Argument(msgspec.Struct, frozen=True, kw_only=True):
+    """One argument, or a group of them.
+
+    Attributes:
+        name: as in the syntax.
+        token: a word in capitals that comes first; empty if there is none.
+        is_optional: whether it may be missing.
+        is_multiple: whether it may be repeated.
+        is_choice: whether only one of `parts` may be given.
+        parts: the arguments of a group.
+    """
+
+    name: str
+    token: str = ""
+    is_optional: bool = False
+    is_multiple: bool = False
+    is_choice: bool = False
+    parts: tuple["Argument", ...] = ()
+
+    @property
+    def type(self) -> str:
+        """The type, as `COMMAND DOCS` names it."""
+        if self.parts:
+            return "oneof" if self.is_choice else "block"
+        if not self.name:
+            return "pure-token"
+        if self.name in DATES:
+            return "unix-time"
+        if self.name in INTEGERS:
+            return "integer"
+        if self.name in KEYS:
+            return "key"
+        return "pattern" if self.name == "pattern" else "string"
+
+    @property
+    def length(self) -> int:
+        """How many words it takes."""
+        if self.is_choice:
+            return min(part.length for part in self.parts)
+        own = sum(part.length for part in self.parts) if self.parts else int(bool(self.name))
+        return own + bool(self.token)
+
+
+def parse_arguments(words: list[str]) -> tuple[tuple[Argument, ...], list[str]]:
+    """Parses words up to a `|`, a `]` or the end; returns the arguments and the other words."""
+    found: list[Argument] = []
+    while words and words[0] not in {"|", "]"}:
+        word, *words = words
+        if word == "[":
+            optional, words = _parse_brackets(words)
+            repeated = optional.parts or (optional,)
+            names = [argument.name for argument in repeated]
+            if optional.is_multiple and names == [each.name for each in found[-len(names) :]]:
+                found[-len(names) :] = [msgspec.structs.replace(optional, is_optional=False)]
+            else:
+                found.append(optional)
+        elif not word.isupper():
+            found.append(Argument(name=word))
+        elif words and words[0] not in {"|", "]", "["} and not words[0].isupper():
+            found.append(Argument(name=words.pop(0), token=word))
+        else:
+            found.append(Argument(name="", token=word))
+    return tuple(found), words
+
+
+def _parse_brackets(words: list[str]) -> tuple[Argument, list[str]]:
+    """Parses up to the closing bracket."""
+    choices: list[Argument] = []
+    separator = "|"
+    while separator == "|":
+        arguments, (separator, *words) = parse_arguments(words)
+        if arguments[-1].name == "...":
+            several = _group(arguments[:-1])
+            return msgspec.structs.replace(several, is_optional=True, is_multiple=True), words
+        choices.append(_group(arguments))
+    if len(choices) > 1:
+        return Argument(name="", is_optional=True, is_choice=True, parts=tuple(choices)), words
+    return msgspec.structs.replace(choices[0], is_optional=True), words
+
+
+def _group(arguments: tuple[Argument, ...]) -> Argument:
+    return arguments[0] if len(arguments) == 1 else Argument(name="", parts=arguments)

@@ -1,0 +1,27 @@
+"""A read of the data, as the state machine takes it."""
+
+import msgspec
+
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definition import Command
+
+
+class Query(msgspec.Struct, frozen=True, gc=False):
+    """A read.
+
+    Attributes:
+        command: what to execute.
+        words: its name and arguments.
+        database: the one that the connection has chosen.
+        max_reply_bytes: a reply must not be larger.
+    """
+
+    command: Command
+    words: list[bytes]
+    database: int = 0
+    max_reply_bytes: int = 32 * 1024 * 1024
+
+
+def read(*words: bytes, database: int = 0) -> Query:
+    """Returns the query of a command: its name in capitals, and arguments."""
+    return Query(COMMANDS[words[0]], [*words], database)

@@ -1,0 +1,34 @@
+"""What a node asks of its driver."""
+
+import msgspec
+
+from quorate.replica.ready import ReplicaReady
+
+
+class GatewayReady(msgspec.Struct):
+    """What the driver has to do for clients; each list is in order.
+
+    Attributes:
+        replies: to send: (connection id, bytes).
+        closing: connections to close when their replies are sent.
+        broken: connections to close when their replies are sent, although the client may still be
+            sending, because it has broken the protocol.
+        evicted: connections to close at once. The node has forgotten them.
+        killed: the same for those that another client has ended.
+        questions: commands to pass on to other members: (ticket, client address, command). Each
+            needs `question_answered`.
+    """
+
+    replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
+    closing: list[int] = msgspec.field(default_factory=list)
+    broken: list[int] = msgspec.field(default_factory=list)
+    evicted: list[int] = msgspec.field(default_factory=list)
+    killed: list[int] = msgspec.field(default_factory=list)
+    questions: list[tuple[int, str, tuple[bytes, ...]]] = msgspec.field(default_factory=list)
+
+
+class NodeReady(msgspec.Struct, frozen=True):
+    """What the driver has to do, for other servers and the disk, and for clients."""
+
+    replica: ReplicaReady
+    clients: GatewayReady

@@ -1,0 +1,72 @@
+"""How large the requests of a client may be."""
+
+import msgspec
+
+from quorate.wire.resp_patterns import (
+    SMALL_BULK_BYTES,
+    SMALL_REQUEST_ARGUMENTS,
+    SMALL_REQUEST_BYTES,
+)
+
+
+class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """What a client may send at level 1. Beyond it, the connection ends with a protocol error.
+
+    From level 2 on, a larger request is read by `resp_large`.
+
+    The limits on keys and values are narrower and belong to the commands. These bound the memory
+    that one connection can take before any command is executed.
+
+    Attributes:
+        max_arguments: of one request, the command's name included.
+        max_bulk_bytes: of one argument.
+        max_request_bytes: of one request with its framing, and so of the incomplete request that a
+            connection buffers.
+        max_inline_bytes: of one inline command.
+    """
+
+    max_arguments: int = 65_536
+    max_bulk_bytes: int = 2 * 1024 * 1024
+    max_request_bytes: int = 8 * 1024 * 1024
+    max_inline_bytes: int = 64 * 1024
+
+    def __post_init__(self) -> None:
+        # Small requests are accepted by their pattern alone, so they must be within the limits.
+        assert self.max_arguments >= SMALL_REQUEST_ARGUMENTS
+        assert self.max_bulk_bytes >= SMALL_BULK_BYTES
+        assert self.max_request_bytes >= SMALL_REQUEST_BYTES + self.max_bulk_bytes
+
+
+MIB = 1024 * 1024
+
+LARGEST_REQUEST_BYTES = 65 * MIB
+"""No request has longer arguments in total: a value of 64 MiB, its key, and the other words."""
+
+
+class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """What a client may send from level 2 on. A larger request is refused and skipped.
+
+    Attributes:
+        max_arguments: of one request, the command's name included.
+        max_argument_bytes: of one argument.
+        max_request_bytes: of all arguments of one request.
+        max_skipped_bytes: of the arguments of a refused request. A larger one is a protocol error,
+            which ends the connection.
+    """
+
+    max_arguments: int = 100_000
+    max_argument_bytes: int = 64 * MIB
+    max_request_bytes: int = LARGEST_REQUEST_BYTES
+    max_skipped_bytes: int = 512 * MIB
+
+
+class RefusedRequest(list[bytes]):
+    """Stands for a refused request, in its place among the others. No command has its name.
+
+    Args:
+        reason: for the client.
+    """
+
+    def __init__(self, reason: str) -> None:
+        super().__init__([b""])
+        self.reason = reason
