@@ -49,6 +49,7 @@ SETTINGS = {
     ),
     "no_op_off": msgspec.structs.replace(PRODUCTION, no_op=False),
     "production": PRODUCTION,
+    "spares": msgspec.structs.replace(PRODUCTION, spare_delay_us=10_000),
 }
 
 

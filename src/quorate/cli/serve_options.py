@@ -21,7 +21,7 @@ from quorate.kv.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
-from quorate.raft.settings import Settings
+from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.server import ServerConfig
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
@@ -301,4 +301,5 @@ def _raft_settings(options: ServeOptions) -> Settings:
         heartbeat_interval_us=options.heartbeat_ms * 1000,
         # As in the defaults: an unanswered AppendEntries is repeated well before an election.
         append_timeout_us=election_timeout_us // 2,
+        spare_delay_us=SPARE_DELAY_US,
     )

@@ -176,6 +176,8 @@ class Raft(ServerState):
             return
         assert snapshot.index <= self._delivery.index, "a snapshot is of what was applied"
         assert snapshot.term == self._log.term_at(snapshot.index)
+        if isinstance(self._role, Leader):
+            self._role.send_to_spares(self.commit_index, now)
         self._persistence.compact(snapshot, size)
         self._outbox.release()
 
@@ -484,6 +486,21 @@ class Raft(ServerState):
             # it, since that counts as hearing a leader.
             self._become_follower()
         self._votes.answer_pre_vote(sender, question, hears_a_leader=self._hears_a_leader())
+        if self._settings.spare_delay_us and self._should_stand_in_place_of(question):
+            self._stand_for_election()
+
+    def _should_stand_in_place_of(self, question: PreVote) -> bool:
+        """Whether two followers miss their leader, and the one that asks has the shorter log.
+
+        A spare follower cannot win, and the election would wait for the timer of another one.
+        """
+        return (
+            self.leader is not None
+            and not self._hears_a_leader()
+            and not self._log.is_up_to_date(
+                last_log_index=question.last_log_index, last_log_term=question.last_log_term
+            )
+        )
 
     def _receive_request_vote(self, sender: NodeId, request: RequestVote) -> None:
         granted = self._votes.grants(sender, request)
@@ -679,7 +696,7 @@ class Raft(ServerState):
                 time_ms = leader.time_ms(self._now)
                 answer = ReadIndexAnswer(request_id, self.current_term, read_index, time_ms)
                 self._outbox.send(origin, answer)
-                leader.expects_read(origin, read_index)
+                leader.expects_read(origin, read_index, self._now)
 
     def _receive_forward(self, sender: NodeId, request: Forward) -> None:
         if isinstance(self._role, Leader):

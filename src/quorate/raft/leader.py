@@ -26,6 +26,7 @@ from quorate.raft.ready import ChunkToSend, FollowerState
 from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 from quorate.raft.snapshot_transfer import MAX_PATIENCE, MAX_REMEMBERED_PIECES, SnapshotTransfer
+from quorate.raft.spares import Spares
 
 STANDSTILL_TIMEOUTS = MAX_PATIENCE * MAX_REMEMBERED_PIECES
 """A follower without progress for this many append timeouts is not waited for.
@@ -75,6 +76,7 @@ class Leader:
         self.lacks_date = time_ms == 0
         self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
         self._wanted_index = 0
+        self._spares = Spares(settings.spare_delay_us)
         self.reads = ReadRounds()
         self.progress: dict[NodeId, Progress] = {}
         self._catching_up: dict[NodeId, CatchingUp] = {}
@@ -109,6 +111,10 @@ class Leader:
             configuration=configuration,
         )
         self._persistence.append((entry,))
+        if kind is EntryKind.DATA:
+            self._spares.begin_period(entry.index, self.progress, self._configuration, now)
+        else:
+            self._spares.end_period()
         return entry
 
     def match_index_of(self, node: NodeId) -> int:
@@ -190,6 +196,7 @@ class Leader:
         """Hands leadership over to another voter as soon as its log is as long as the leader's."""
         expires_at = now + self._settings.election_timeout_us
         self.transfer = LeadershipTransfer(to, expires_at=expires_at)
+        self._spares.end_period()
 
     def expire_transfer(self, now: int) -> None:
         """Goes on leading if the transfer has timed out."""
@@ -201,6 +208,7 @@ class Leader:
         progress = self.progress[peer]
         progress.restart()
         progress.is_cut_off = not up
+        self._spares.end_period()
         if self.transfer is not None and self.transfer.to == peer and not up:
             self.transfer = None
 
@@ -238,25 +246,24 @@ class Leader:
     @property
     def has_to_send(self) -> bool:
         """Whether `send_pending` may send anything, apart from timers, or reads wait."""
-        return bool(
-            self.reads.wait
-            or self.transfer is not None
-            or self._catching_up
-            or self._wanted_index
-            or any(map(self._is_to_send_to, self.progress.values()))
-        )
+        if self.reads.wait or self.transfer is not None or self._catching_up or self._wanted_index:
+            return True
+        return any(self._is_to_send_to(peer, progress) for peer, progress in self.progress.items())
 
-    def _is_to_send_to(self, progress: Progress) -> bool:
+    def _is_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
         if self._needs_snapshot(progress) or progress.last_sent_at is None:
             return True
         if progress.awaits_commit_index:
             return True
+        if peer in self._spares.nodes:
+            return False
         max_in_flight = self._settings.max_appends_in_flight
         return self._may_lack_entries(progress) and progress.may_send(max_in_flight)
 
     def send_pending(self, commit_index: int, now: int) -> None:
         """Sends each follower the entries that it lacks, as its window allows, or a heartbeat."""
         self._advance_transfer()
+        self._spares.expire(commit_index, now)
         for peer, progress in self.progress.items():
             if peer not in self._carrying:
                 progress.expire(now)
@@ -264,7 +271,8 @@ class Leader:
                 self._send_chunk(peer, progress, now)
             else:
                 progress.transfer = None
-                self._send_entries(peer, progress, commit_index, now)
+                if peer not in self._spares.nodes:
+                    self._send_entries(peer, progress, commit_index, now)
             if self._heartbeat_is_due(progress, now) or progress.awaits_commit_index:
                 self._send_heartbeat(peer, progress, commit_index, now)
         if self.reads.is_under_way:
@@ -272,9 +280,15 @@ class Leader:
             for peer in self._to_be_asked_for_confirmation(now, asks_all=asks_all):
                 self._send_heartbeat(peer, self.progress[peer], commit_index, now)
 
+    def send_to_spares(self, commit_index: int, now: int) -> None:
+        """Sends the entries that spare followers lack, before a snapshot replaces them."""
+        if self._spares.nodes:
+            self._spares.end_period()
+            self.send_pending(commit_index, now)
+
     def deadline(self) -> int | None:
-        """Returns when a heartbeat is due or a request counts as lost; None without followers."""
-        due = None if self.transfer is None else self.transfer.expires_at
+        """Returns when something has to be sent or counts as lost; None without followers."""
+        due = self._spares.until if self.transfer is None else self.transfer.expires_at
         for peer, progress in self.progress.items():
             if progress.last_sent_at is not None:
                 heartbeat = progress.last_sent_at + self._settings.heartbeat_interval_us
@@ -597,11 +611,13 @@ class Leader:
             return False
         return self._configuration.is_majority((self._me, peer))
 
-    def expects_read(self, peer: NodeId, read_index: int) -> None:
+    def expects_read(self, peer: NodeId, read_index: int, now: int) -> None:
         """Makes sure that a follower with a waiting read soon learns how much is committed."""
         if peer in self.progress:
             progress = self.progress[peer]
             progress.commit_index_awaited = max(progress.commit_index_awaited, read_index)
+            if peer in self._spares.nodes:
+                self._spares.pause(now)
 
     def take_confirmed_reads(self) -> list[Read]:
         """Returns the reads that may be served at `reads.read_index`."""

@@ -12,6 +12,10 @@ LEAST_HANDLING_BYTES_PER_US = 64
 """Handling a large entry, a server may be silent for this much longer than an election timeout."""
 
 
+SPARE_DELAY_US = 10_000
+"""The `spare_delay_us` of a server: longer than a commit takes under load, on a local network."""
+
+
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """How one server runs Raft. All servers of a cluster should have the same settings.
 
@@ -23,6 +27,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         append_timeout_us: when an unanswered AppendEntries counts as lost, and at first a piece of
             a snapshot too.
         forward_timeout_us: when an unanswered forwarded proposal counts as lost.
+        spare_delay_us: followers that a majority does not need get new entries up to this much
+            later, several together; see `spares`.
         max_appends_in_flight: unanswered AppendEntries with entries, per follower.
         max_append_bytes: of entries in one AppendEntries, with their headers. One entry always
             fits.
@@ -48,6 +54,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_interval_us: int = 100_000
     append_timeout_us: int = 250_000
     forward_timeout_us: int = 1_000_000
+    spare_delay_us: int = 0
     max_appends_in_flight: int = 8
     max_append_bytes: int = 1024 * 1024
     max_write_bytes: int = 8 * 1024 * 1024
@@ -86,5 +93,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         ):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1; got {getattr(self, name)}")
-        if self.trailing_bytes < 0:
-            raise ValueError(f"trailing_bytes must not be negative; got {self.trailing_bytes}")
+        for name in ("trailing_bytes", "spare_delay_us"):
+            if getattr(self, name) < 0:
+                raise ValueError(f"{name} must not be negative; got {getattr(self, name)}")
