@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-from benchmarks.systems.load import Load, Sample, run_load
+from benchmarks.systems.load import Load, Sample, fill, run_load
 from benchmarks.systems.quorate import Quorate
 
 LOADS = {
@@ -45,7 +45,7 @@ STAGES = {
 OTHER_STAGE = "event loop, reading"
 SAMPLES_PER_SECOND = 500
 _PY_SPY = Path("build/peers-venv/bin/py-spy")
-_FIRST_OPERATIONS = 2_000
+_FIRST_S = 0.2
 _OTHER_THREADS = ("Thread._bootstrap", "_stop_when_stdin_closes")
 
 
@@ -76,7 +76,7 @@ def system_calls(pid: int) -> int:
 
 def profile(system: Quorate, load: Load, seconds: float) -> tuple[Sample, Counter[str], float]:
     """Returns the result of a load, the samples by stage, and the leader's calls per operation."""
-    rate = run_load(system, load, operations=_FIRST_OPERATIONS).rate
+    rate = run_load(system, load, seconds=_FIRST_S).rate
     calls = system_calls(system.leader_pid)
     quiet = run_load(system, load, operations=round(rate * seconds))
     calls = system_calls(system.leader_pid) - calls
@@ -101,6 +101,7 @@ def main() -> None:
     if not _PY_SPY.exists():
         sys.exit("py-spy is not installed: `make build/peers-venv/.installed` installs it")
     with Quorate(Path("build/run/budget")) as system:
+        fill(system)
         for name in arguments.only:
             print(name)
             taken, counts, calls = profile(system, LOADS[name], arguments.seconds)

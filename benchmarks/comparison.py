@@ -10,7 +10,7 @@ Without `--against`, each system runs as a durable cluster of three nodes. Redis
 server, as an upper bound. The results go to `build/comparison.md` and `build/comparison.json`.
 
 With `--against`, this checkout, uncommitted changes included, takes turns with another commit of
-the repository. It needs none of the other systems. `redis-benchmark` makes it more precise.
+the repository. It needs none of the other systems.
 """
 
 import argparse
@@ -25,7 +25,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.systems.load import Load, Sample, prepare, run_load
+from benchmarks.systems.load import Load, Sample, fill, run_load
 from benchmarks.systems.other_systems import Etcd, PySyncObj, Redis, ZooKeeper
 from benchmarks.systems.quorate import Quorate
 from benchmarks.systems.system import NotInstalledError, Protocol, System
@@ -47,7 +47,6 @@ COLUMNS = (
     *("", "per second", "from - to", "Quorate's is"),
     *("p50 ms", "p99 ms", "p99.9 ms", "server CPU us"),
 )
-FIRST_OPERATIONS = 2_000
 ATTEMPTS = 5
 OUTPUT = Path("build")
 T_QUANTILES = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23)
@@ -79,7 +78,6 @@ def installed(names: Sequence[str]) -> dict[type[System], str]:
         if names and kind.name not in names:
             continue
         try:
-            prepare(kind.protocol)
             found[kind] = kind(OUTPUT / "run").version()
         except NotInstalledError as error:
             print(f"{kind.name} is skipped, because it is not installed: {error}")
@@ -106,8 +104,9 @@ def measure_system(kind: type[System], loads: Sequence[str], seconds: float) -> 
     for attempts_left in reversed(range(ATTEMPTS)):
         try:
             with kind(OUTPUT / "run" / kind.name.replace(" ", "-")) as system:
+                fill(system)
                 return {
-                    name: take_sample(system, LOADS[name], seconds)
+                    name: run_load(system, LOADS[name], seconds=seconds)
                     for name in loads
                     if supports(kind, LOADS[name])
                 }
@@ -116,12 +115,6 @@ def measure_system(kind: type[System], loads: Sequence[str], seconds: float) -> 
                 raise
             print(f"{kind.name} is restarted: {error}", flush=True)
     raise AssertionError
-
-
-def take_sample(system: System, load: Load, seconds: float) -> Sample:
-    """Applies a load for about this time, after a short run that measures the speed."""
-    rate = run_load(system, load, operations=FIRST_OPERATIONS).rate
-    return run_load(system, load, operations=round(rate * seconds))
 
 
 def table(results: Results, versions: dict[str, str]) -> str:
@@ -212,9 +205,11 @@ def compare_commits(
                 Quorate(OUTPUT / "run/this") as this,
                 Quorate(OUTPUT / "run/other", program=program) as other,
             ):
+                fill(this)
+                fill(other)
                 for name in loads:
                     turns = (this, other) if number % 2 else (other, this)
-                    rates = {s: take_sample(s, LOADS[name], seconds).rate for s in turns}
+                    rates = {s: run_load(s, LOADS[name], seconds=seconds).rate for s in turns}
                     ratios[name].append(rates[this] / rates[other])
                     print(
                         f"round {number + 1}: {name}: {rates[this]:,.0f}/s, "
@@ -266,10 +261,6 @@ def main() -> None:
         parser.error("--only chooses systems, and --against compares none")
     if arguments.rounds < 2:
         parser.error("--against needs at least two rounds for an interval")
-    try:
-        prepare(Quorate.protocol)
-    except NotInstalledError as error:
-        print(f"redis-benchmark is not installed ({error}); a slower generator replaces it")
     ratios = compare_commits(
         arguments.against, arguments.load, rounds=arguments.rounds, seconds=arguments.seconds
     )

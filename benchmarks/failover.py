@@ -17,6 +17,8 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
+from benchmarks.systems.load import Load, generator_command
+from benchmarks.systems.system import Protocol
 from benchmarks.write_load import run
 
 from quorate.raft.configuration import NodeId
@@ -75,18 +77,13 @@ async def measure_gaps(cluster: LocalCluster, kills: int) -> list[float]:
 async def count_new_terms(cluster: LocalCluster, minutes: float) -> int:
     """Returns how many terms begin under full load."""
     before = await cluster.wait_until_serving()
-    host, _, port = before.client_address.rpartition(":")
-    load = await asyncio.create_subprocess_exec(
-        *("redis-benchmark", "-h", host, "-p", port, "-t", "set", "-c", "50", "-d", "64"),
-        *("-r", "100000", "-l", "-q"),
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+    load = Load("SET", 50, keys=100_000)
+    command = generator_command(Protocol.RESP, [before.client_address], load)
+    generator = await asyncio.create_subprocess_exec(
+        *command, f"--seconds={minutes * 60}", stdout=subprocess.DEVNULL
     )
-    try:
-        await asyncio.sleep(minutes * 60)
-    finally:
-        load.terminate()
-        await load.wait()
+    if await generator.wait() != 0:
+        print("the load has ended early, because a write has failed")
     return (await cluster.wait_until_serving()).term - before.term
 
 

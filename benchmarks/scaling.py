@@ -18,9 +18,8 @@ from typing import Any
 import redis
 from benchmarks.cluster_watch import MIB, resident_mib
 from benchmarks.line_chart import Line, Panel, chart
-from benchmarks.systems.load import Load, Sample, prepare, run_load
+from benchmarks.systems.load import Load, Sample, fill, run_load
 from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import Protocol
 
 from quorate.node.status import NodeStatus
 
@@ -33,7 +32,6 @@ REPLIES_PER_SESSION = 16
 """Each session stores these replies, because its client has not acknowledged them."""
 PIPELINE = 500
 NODES = (1, 3, 5, 7)
-FIRST_OPERATIONS = 2_000
 MAX_LOG_BYTES = 256 * 1024 * 1024
 LOG_BYTES_PER_WRITE = 120  # about, with values of 64 bytes
 POLL_S = 0.2
@@ -43,11 +41,10 @@ COLUMNS = f"{'':>16} {'per second':>11} {'p50 ms':>8} {'p99 ms':>8} {'CPU us':>8
 
 def sample(system: Quorate, load: Load, seconds: float) -> Sample:
     """Applies a load for about this time, or until it has written `MAX_LOG_BYTES`."""
-    first = min(FIRST_OPERATIONS, max(50, MAX_LOG_BYTES // 8 // load.value_bytes))
-    rate = run_load(system, load, operations=first).rate
+    most = MAX_LOG_BYTES // load.value_bytes
+    run_load(system, load, seconds=seconds / 8, operations=most // 8)
     wait_for_snapshots(system)
-    most = max(first, MAX_LOG_BYTES // load.value_bytes)
-    return run_load(system, load, operations=min(round(rate * seconds), most))
+    return run_load(system, load, seconds=seconds, operations=most)
 
 
 def wait_for_snapshots(system: Quorate) -> None:
@@ -92,7 +89,7 @@ def keys(seconds: float) -> Iterator[tuple[int, Sample, str]]:
     """Number of existing keys, 50 connections."""
     with Quorate(DIRECTORY) as system:
         for count in KEYS:
-            run_load(system, Load("SET", 50, pipeline=64, keys=count), operations=3 * count)
+            fill(system, keys=count)
             taken = sample(system, Load("SET", 50, keys=count), seconds)
             yield count, taken, row(count, taken, system)
 
@@ -171,7 +168,6 @@ def main() -> None:
     parser.add_argument("--only", nargs="*", choices=MEASUREMENTS, default=list(MEASUREMENTS))
     parser.add_argument("--chart", type=Path, help="draw latency over throughput to this SVG file")
     arguments = parser.parse_args()
-    prepare(Protocol.RESP)
     for name in arguments.only:
         print(f"\n{MEASUREMENTS[name].__doc__}\n{COLUMNS}")
         samples: list[Sample] = []

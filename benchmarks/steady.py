@@ -20,8 +20,7 @@ def main() -> None:
     arguments = parser.parse_args()
     load = Load("SET", arguments.connections)
     with Quorate(Path("build/run/steady")) as system:
-        rate = run_load(system, load, operations=20_000).rate
-        taken = run_load(system, load, operations=round(rate * arguments.seconds))
+        taken = run_load(system, load, seconds=arguments.seconds)
         snapshots = [status.snapshot_index for status in asyncio.run(system.statuses())]
     p50, p99, p999 = taken.percentiles_ms
     print(f"{taken.operations:,} writes in {taken.seconds:.0f} s: {taken.rate:,.0f} per second")
