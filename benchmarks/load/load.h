@@ -36,7 +36,7 @@ typedef struct {
 typedef struct {
     const char *name;
     size_t state_bytes;
-    // Optional: begins a handshake, which `receive` counts like an operation.
+    // Begins a handshake, which `receive` counts like an operation.
     void (*open)(Channel *);
     // Queues one operation.
     void (*request)(Channel *, const char *key);

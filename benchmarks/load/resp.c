@@ -20,8 +20,11 @@ static const char *const *const EXPECTED[OPERATION_COUNT] = {
                                "*4\r", "$", "+OK", ":", ":", NULL},
 };
 
+static const char *const PING_REPLY[] = {"+", NULL};
+
 typedef struct {
-    size_t line; // the next one in EXPECTED
+    bool is_open;
+    size_t line; // the next one that is expected
 } State;
 
 static void append_argument(Buffer *output, const char *prefix, const char *data, size_t size) {
@@ -41,6 +44,11 @@ static void append_set(Buffer *output, const char *key) {
     append_text(output, "*3\r\n$3\r\nSET\r\n");
     append_argument(output, "", key, KEY_BYTES);
     append_argument(output, "", load.value, load.value_bytes);
+}
+
+// The reply shows that the server has accepted the connection, which takes long under load.
+static void ping(Channel *channel) {
+    append_text(&channel->output, "*1\r\n$4\r\nPING\r\n");
 }
 
 static void request(Channel *channel, const char *key) {
@@ -77,7 +85,8 @@ static size_t receive(Channel *channel) {
     Buffer *input = &channel->input;
     size_t finished = 0;
     for (const char *end; (end = memchr(input->data, '\n', input->size));) {
-        const char *line = (char *)input->data, *expected = EXPECTED[load.operation][state->line];
+        const char *const *lines = state->is_open ? EXPECTED[load.operation] : PING_REPLY;
+        const char *line = (char *)input->data, *expected = lines[state->line];
         bool has_value = *expected == '$';
         if (strncmp(line, expected, strlen(expected)) != 0 ||
             (has_value && strtoul(line + 1, NULL, 10) != load.value_bytes))
@@ -86,7 +95,8 @@ static size_t receive(Channel *channel) {
         if (input->size < size)
             break;
         consume(input, size);
-        if (!EXPECTED[load.operation][++state->line]) {
+        if (!lines[++state->line]) {
+            state->is_open = true;
             state->line = 0;
             finished++;
         }
@@ -94,4 +104,4 @@ static size_t receive(Channel *channel) {
     return finished;
 }
 
-const Protocol resp = {"resp", sizeof(State), NULL, request, receive, NULL};
+const Protocol resp = {"resp", sizeof(State), ping, request, receive, NULL};
