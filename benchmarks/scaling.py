@@ -5,11 +5,12 @@
 Each table measures one cluster (that of the nodes, one cluster per row) under a load for each row:
 writes per second, latency, and the processor time of all nodes per write. No sample begins while a
 node takes a snapshot; `benchmarks.snapshot` measures those. `--chart` draws latency over throughput
-for the number of connections.
+for the number of connections. The table of values is followed by what the disk itself can write.
 """
 
 import argparse
 import asyncio
+import itertools
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -17,6 +18,7 @@ from typing import Any
 
 import redis
 from benchmarks.cluster_watch import MIB, resident_mib
+from benchmarks.disk_speed import values_per_second
 from benchmarks.line_chart import Line, Panel, chart
 from benchmarks.systems.load import Load, Sample, fill, run_load
 from benchmarks.systems.quorate import Quorate
@@ -25,6 +27,9 @@ from quorate.node.status import NodeStatus
 
 CONNECTIONS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000)
 VALUE_BYTES = (16, 64, 256, 1024, 4096, 16384, 65536, 262144, 1048576)
+DISK_VALUE_BYTES = (4096, 65536, 1048576)
+DISK_VALUES_PER_SYNC = (1, 50)
+"""With 50 connections, one sync covers at most 50 values."""
 KEYS = (10_000, 100_000, 1_000_000, 3_000_000)
 LOG_MIB = (16, 64, 256, 1024)
 SESSIONS = (1, 100, 1_000, 10_000)
@@ -170,12 +175,29 @@ def main() -> None:
     arguments = parser.parse_args()
     for name in arguments.only:
         print(f"\n{MEASUREMENTS[name].__doc__}\n{COLUMNS}")
-        samples: list[Sample] = []
-        for _, taken, text in MEASUREMENTS[name](arguments.seconds):
-            samples.append(taken)
+        samples: dict[int, Sample] = {}
+        for size, taken, text in MEASUREMENTS[name](arguments.seconds):
+            samples[size] = taken
             print(text, flush=True)
         if name == "connections" and arguments.chart is not None:
-            arguments.chart.write_text(latency_chart(samples))
+            arguments.chart.write_text(latency_chart(list(samples.values())))
+        if name == "values":
+            print_disk_table(samples, arguments.seconds / 2)
+
+
+def print_disk_table(samples: dict[int, Sample], seconds: float) -> None:
+    """Three nodes write each value three times, so three processes are their upper bound."""
+    print("\nThe disk alone: values per second of each process; Quorate's share of that of three.")
+    print(f"{'bytes':>16} {'per sync':>9} {'1 process':>12} {'3 processes':>12} {'Quorate':>8}")
+    for size, batch in itertools.product(DISK_VALUE_BYTES, DISK_VALUES_PER_SYNC):
+        one, three = [
+            values_per_second(
+                DIRECTORY, value_bytes=size, values_per_sync=batch, processes=count, seconds=seconds
+            )
+            for count in (1, 3)
+        ]
+        share = samples[size].rate / three
+        print(f"{size:16,} {batch:9} {one:12,.0f} {three:12,.0f} {share:8.0%}", flush=True)
 
 
 def latency_chart(samples: list[Sample]) -> str:
