@@ -1,36 +1,45 @@
-"""Compares Quorate with other systems, or with another commit of itself, on this machine.
+"""Compares Quorate with other systems, or with another version of itself, on this machine.
 
-    python -m benchmarks.comparison [--rounds 5] [--seconds 4] [--only SYSTEM ...] [--load LOAD ...]
-    python -m benchmarks.comparison --against COMMIT [--rounds 5] [--seconds 4] [--load LOAD ...]
+    python -m benchmarks.comparison [--only SYSTEM ...] [--kills 5]
+    python -m benchmarks.comparison --against COMMIT|DIRECTORY
 
-The speed of a machine changes over time, so the systems are measured in turns, in several rounds,
-and only figures of the same round are compared. Each round begins with empty systems.
+Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...]`. The speed of a machine changes
+over time, so the systems take short turns under each load, in several rounds, and only figures of
+the same round are compared.
 
-Without `--against`, each system runs as a durable cluster of three nodes. Redis runs as a single
-server, as an upper bound. The results go to `build/comparison.md` and `build/comparison.json`.
+Without `--against`, each system runs as a cluster of three nodes. Redis runs as a single server, as
+an upper bound. The systems are warmed up once and keep running; a turn begins when all are idle.
+The results go to `build/comparison.md` and `build/comparison.json`.
 
-With `--against`, this checkout, uncommitted changes included, takes turns with another commit of
-the repository. It needs none of the other systems.
+With `--against`, this checkout as it is takes turns with a commit, which runs interpreted, or with
+another checkout as it is, compiled or not. Each round has new clusters, so that the rounds are
+independent. It needs none of the other systems.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
 import math
 import os
 import platform
+import random
 import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.systems.load import Load, Sample, fill, run_load
+from benchmarks.comparison_tables import Results, load_tables, outage_table
+from benchmarks.systems.load import Load, fill, run_load
 from benchmarks.systems.other_systems import Etcd, PySyncObj, Redis, ZooKeeper
+from benchmarks.systems.outage import measure_outage_s
 from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import NotInstalledError, Protocol, System
+from benchmarks.systems.system import NotInstalledError, System
 
-SYSTEMS: tuple[type[System], ...] = (Quorate, Redis, Etcd, ZooKeeper, PySyncObj)
+SYSTEMS: tuple[type[System], ...] = (Quorate, Etcd, ZooKeeper, PySyncObj, Redis)
+KILLED_SYSTEMS = (Quorate, Etcd, ZooKeeper)
 LOADS = {
     "SET, 1 connection": Load("SET", 1),
     "SET, 50 connections": Load("SET", 50),
@@ -43,17 +52,14 @@ LOADS = {
     "GET, 50 connections": Load("GET", 50),
     "GET, 50 connections over all nodes": Load("GET", 50, is_spread=True),
 }
-COLUMNS = (
-    *("", "per second", "from - to", "Quorate's is"),
-    *("p50 ms", "p99 ms", "p99.9 ms", "server CPU us"),
-)
-ATTEMPTS = 5
+IDLE_CORES = 0.2
+"""Systems that together take less for `IDLE_S` count as idle."""
+IDLE_S = 0.02
+IDLE_TIMEOUT_S = 2.0
+PAUSE_BEFORE_KILL_S = 1.0
 OUTPUT = Path("build")
 T_QUANTILES = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23)
 """The 97.5 % quantiles of Student's t distribution with 1, 2, ... degrees of freedom."""
-
-Results = dict[str, dict[str, list[Sample]]]
-"""The samples by load and by system, one for each round."""
 
 
 # ------------------------------------------------------------------ with other systems
@@ -68,7 +74,7 @@ def supports(system: type[System], load: Load) -> bool:
         return system in {Quorate, Redis, Etcd}
     if load.operation not in {"GET", "SET"}:
         return system in {Quorate, Redis}
-    return load.pipeline == 1 or system.protocol is Protocol.RESP
+    return True
 
 
 def installed(names: Sequence[str]) -> dict[type[System], str]:
@@ -80,79 +86,82 @@ def installed(names: Sequence[str]) -> dict[type[System], str]:
         try:
             found[kind] = kind(OUTPUT / "run").version()
         except NotInstalledError as error:
-            print(f"{kind.name} is skipped, because it is not installed: {error}")
+            report(f"{kind.name} is skipped, because it is not installed: {error}")
     return found
 
 
+@contextlib.contextmanager
+def started(kind: type[System]) -> Iterator[System]:
+    with kind(OUTPUT / "run" / kind.name.replace(" ", "-")) as system:
+        fill(system)
+        yield system
+
+
+def warm_up(system: System, loads: Sequence[str], seconds: float) -> None:
+    """Applies the loads in turn. Fewer loads do not shorten the warm-up."""
+    supported = [name for name in loads if supports(type(system), LOADS[name])]
+    for name in itertools.islice(itertools.cycle(supported), system.warm_up_turns):
+        rate = run_load(system, LOADS[name], seconds=seconds).rate
+        report(f"warm-up: {name}: {system.name}: {rate:,.0f}/s")
+
+
+def wait_until_idle(systems: Sequence[System]) -> None:
+    """Keeps snapshots and other late work of one turn out of the next."""
+    deadline = time.perf_counter() + IDLE_TIMEOUT_S
+    while time.perf_counter() < deadline:
+        before_s = sum(system.cpu_s for system in systems)
+        time.sleep(IDLE_S)
+        if sum(system.cpu_s for system in systems) - before_s < IDLE_CORES * IDLE_S:
+            return
+    report(f"the systems are not idle after {IDLE_TIMEOUT_S:g} s; the next turn begins anyway")
+
+
 def measure(
-    kinds: Sequence[type[System]], loads: Sequence[str], *, rounds: int, seconds: float
+    running: Sequence[System],
+    polling: Sequence[type[System]],
+    loads: Sequence[str],
+    *,
+    rounds: int,
+    seconds: float,
 ) -> Results:
-    results: Results = {name: {kind.name: [] for kind in kinds} for name in loads}
-    for number in range(rounds):
-        for kind in kinds:
-            for name, sample in measure_system(kind, loads, seconds).items():
-                results[name][kind.name].append(sample)
-                print(f"round {number + 1}: {kind.name}: {name}: {sample.rate:,.0f}/s", flush=True)
+    """Measures all rounds. A system that polls would slow the others, so it runs only briefly."""
+    results: Results = {name: {} for name in loads}
+
+    def take_turns(systems: Sequence[System], number: int) -> None:
+        for name in loads:
+            supporting = [system for system in systems if supports(type(system), LOADS[name])]
+            random.shuffle(supporting)
+            for system in supporting:
+                system.find_leader()
+                wait_until_idle(running)
+                sample = run_load(system, LOADS[name], seconds=seconds)
+                results[name].setdefault(system.name, []).append(sample)
+                report(f"round {number}: {name}: {system.name}: {sample.rate:,.0f}/s")
+
+    for number in range(1, rounds + 1):
+        take_turns(running, number)
+        for kind in polling:
+            with started(kind) as system:
+                take_turns([system], number)
     return results
 
 
-def measure_system(kind: type[System], loads: Sequence[str], seconds: float) -> dict[str, Sample]:
-    """Starts a system and takes one sample of each load.
-
-    ZooKeeper sometimes fails after it has reported that it is ready, and is then restarted.
-    """
-    for attempts_left in reversed(range(ATTEMPTS)):
-        try:
-            with kind(OUTPUT / "run" / kind.name.replace(" ", "-")) as system:
-                fill(system)
-                return {
-                    name: run_load(system, LOADS[name], seconds=seconds)
-                    for name in loads
-                    if supports(kind, LOADS[name])
-                }
-        except RuntimeError as error:
-            if not attempts_left:
-                raise
-            print(f"{kind.name} is restarted: {error}", flush=True)
-    raise AssertionError
+def measure_outages(running: Sequence[System], kills: int) -> dict[str, list[float]]:
+    """Returns the seconds without service after each kill, by system."""
+    outages = {system: [] for system in running if isinstance(system, KILLED_SYSTEMS)}
+    for number in range(1, kills + 1):
+        time.sleep(PAUSE_BEFORE_KILL_S)
+        for system, times in outages.items():
+            # A node that answers these has caught up after its restart.
+            run_load(system, Load("SET", 6, is_spread=True), operations=300)
+            wait_until_idle(running)
+            times.append(measure_outage_s(system))
+            report(f"kill {number}: {system.name}: {times[-1] * 1000:,.0f} ms")
+    return {system.name: times for system, times in outages.items() if times}
 
 
-def table(results: Results, versions: dict[str, str]) -> str:
-    """Returns the medians, and their ratios to Quorate's, as Markdown."""
-    lines = [hardware(), ""]
-    for name, samples in results.items():
-        lines += [
-            f"**{name}**",
-            "",
-            f"| {' | '.join(COLUMNS)} |",
-            f"|{'---|' * len(COLUMNS)}",
-        ]
-        ours = samples.get(Quorate.name, [])
-        for system, taken in samples.items():
-            if taken:
-                lines.append(_row(f"{system} {versions[system]}", taken, ours))
-        lines.append("")
-    return "\n".join(lines)
-
-
-def _row(system: str, taken: list[Sample], ours: list[Sample]) -> str:
-    rates = [sample.rate for sample in taken]
-    ratios = [mine.rate / theirs.rate for mine, theirs in zip(ours, taken, strict=False)]
-    ratio = "" if not ratios or taken is ours else f"{statistics.median(ratios):.2f} x"
-    percentiles = [
-        f"{statistics.median(sample.percentiles_ms[number] for sample in taken):.2f}"
-        for number in range(3)
-    ]
-    cpu = statistics.median(sample.server_cpu_us for sample in taken)
-    cells = [
-        system,
-        f"{statistics.median(rates):,.0f}",
-        f"{min(rates):,.0f} - {max(rates):,.0f}",
-        ratio,
-        *percentiles,
-        f"{cpu:.1f}",
-    ]
-    return f"| {' | '.join(cells)} |"
+def report(progress: str) -> None:
+    print(progress, file=sys.stderr, flush=True)
 
 
 def hardware() -> str:
@@ -168,7 +177,17 @@ def hardware() -> str:
     )
 
 
-# ------------------------------------------------------------------ with another commit
+# ------------------------------------------------------------------ with another version
+
+
+@contextlib.contextmanager
+def checkout_of(version: str) -> Iterator[Path]:
+    """Yields the directory of a checkout, which is temporary if the version is a commit."""
+    if (Path(version) / "src/quorate").is_dir():
+        yield Path(version).absolute()
+    else:
+        with work_tree(version) as directory:
+            yield directory
 
 
 @contextlib.contextmanager
@@ -181,7 +200,7 @@ def work_tree(commit: str) -> Iterator[Path]:
         text=True,
     )
     if found.returncode != 0:
-        sys.exit(f"this repository has no commit {commit}")
+        sys.exit(f"{commit} is neither a commit nor the directory of a checkout")
     directory = (OUTPUT / "commits" / f"{found.stdout[:12]}-{os.getpid()}").absolute()
     add = ["git", "worktree", "add", "--quiet", "--detach", str(directory), found.stdout.strip()]
     subprocess.run(add, check=True)
@@ -191,30 +210,31 @@ def work_tree(commit: str) -> Iterator[Path]:
         subprocess.run(["git", "worktree", "remove", "--force", directory], check=True)
 
 
-def compare_commits(
-    commit: str, loads: Sequence[str], *, rounds: int, seconds: float
+def compare_versions(
+    version: str, loads: Sequence[str], *, rounds: int, seconds: float
 ) -> dict[str, list[float]]:
-    """Returns this checkout's rate divided by the commit's, for each load and round."""
+    """Returns this checkout's rate divided by the other version's, for each load and round."""
     ratios: dict[str, list[float]] = {name: [] for name in loads}
-    with work_tree(commit) as sources:
+    with checkout_of(version) as sources:
         # `-P` keeps the current directory out of the import path.
         python = ("env", f"PYTHONPATH={sources / 'src'}", sys.executable, "-P")
         program = (*python, "-m", "quorate.cli")
+        this = Quorate(OUTPUT / "run/this")
+        other = Quorate(OUTPUT / "run/other", program=program)
+        print(f"this checkout: {this.version()}\n{version}: {other.version()}", flush=True)
         for number in range(rounds):
-            with (
-                Quorate(OUTPUT / "run/this") as this,
-                Quorate(OUTPUT / "run/other", program=program) as other,
-            ):
+            with this, other:
                 fill(this)
                 fill(other)
                 for name in loads:
-                    turns = (this, other) if number % 2 else (other, this)
-                    rates = {s: run_load(s, LOADS[name], seconds=seconds).rate for s in turns}
+                    rates = {}
+                    for system in (this, other) if number % 2 else (other, this):
+                        wait_until_idle([this, other])
+                        rates[system] = run_load(system, LOADS[name], seconds=seconds).rate
                     ratios[name].append(rates[this] / rates[other])
-                    print(
+                    report(
                         f"round {number + 1}: {name}: {rates[this]:,.0f}/s, "
-                        f"{commit}: {rates[other]:,.0f}/s",
-                        flush=True,
+                        f"{version}: {rates[other]:,.0f}/s"
                     )
     return ratios
 
@@ -234,9 +254,10 @@ def mean_ratio(ratios: Sequence[float]) -> tuple[float, float, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--against", metavar="COMMIT", help="compare with this commit instead")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=4.0, help="duration of each sample")
+    parser.add_argument("--against", metavar="VERSION", help="a commit, or a checkout's directory")
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--kills", type=int, default=5, help="of each system's leader")
+    parser.add_argument("--seconds", type=float, default=0.5, help="duration of each turn")
     parser.add_argument(
         "--only",
         nargs="+",
@@ -254,6 +275,8 @@ def main() -> None:
         help=f"measure only these loads, of {', '.join(map(repr, LOADS))}",
     )
     arguments = parser.parse_args()
+    if arguments.rounds < 1:
+        parser.error("--rounds has to be at least 1")
     if arguments.against is None:
         compare_systems(arguments)
         return
@@ -261,7 +284,7 @@ def main() -> None:
         parser.error("--only chooses systems, and --against compares none")
     if arguments.rounds < 2:
         parser.error("--against needs at least two rounds for an interval")
-    ratios = compare_commits(
+    ratios = compare_versions(
         arguments.against, arguments.load, rounds=arguments.rounds, seconds=arguments.seconds
     )
     print(f"\nrate of this checkout / rate of {arguments.against}, with its 95 % interval")
@@ -274,19 +297,34 @@ def compare_systems(arguments: argparse.Namespace) -> None:
     versions = installed(arguments.only)
     if not versions:
         sys.exit("none of the systems is installed")
-    results = measure(
-        list(versions), arguments.load, rounds=arguments.rounds, seconds=arguments.seconds
-    )
     named = {kind.name: version for kind, version in versions.items()}
-    text = table(results, named)
-    print(text)
-    (OUTPUT / "comparison.md").write_text(text)
-    samples = {
-        name: {system: [s._asdict() for s in taken] for system, taken in by_system.items()}
-        for name, by_system in results.items()
-    }
-    content = {"hardware": hardware(), "versions": named, "samples": samples}
-    (OUTPUT / "comparison.json").write_text(json.dumps(content, indent=1))
+    rounds, seconds = arguments.rounds, arguments.seconds
+    parts = [
+        f"{hardware()}; {rounds} rounds with turns of {seconds:g} s.",
+        "\n".join(f"- {name}: {version}" for name, version in named.items()),
+    ]
+    with contextlib.ExitStack() as stack:
+        running = [stack.enter_context(started(kind)) for kind in versions if not kind.polls]
+        for system in running:
+            warm_up(system, arguments.load, seconds)
+        polling = [kind for kind in versions if kind.polls]
+        results = measure(running, polling, arguments.load, rounds=rounds, seconds=seconds)
+        parts += load_tables(results, list(named))
+        samples = {
+            name: {system: [s._asdict() for s in taken] for system, taken in by_system.items()}
+            for name, by_system in results.items()
+        }
+        content = {"hardware": hardware(), "versions": named, "samples": samples}
+        save(parts, content)  # in case a system does not recover from a kill
+        if outages := measure_outages(running, arguments.kills):
+            parts.append(outage_table(outages))
+            save(parts, content | {"outages_s": outages})
+    print("\n\n".join(parts))
+
+
+def save(parts: Sequence[str], content: dict[str, object]) -> None:
+    (OUTPUT / "comparison.md").write_text("\n\n".join(parts) + "\n")
+    (OUTPUT / "comparison.json").write_text(json.dumps(content))
 
 
 if __name__ == "__main__":

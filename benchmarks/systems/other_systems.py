@@ -37,8 +37,11 @@ class Redis(System):
                 *(self._program(), "--bind", LOOPBACK, "--port", str(port), "--save", ""),
                 *("--appendonly", "yes", "--appendfsync", "always"),
             ],
-            name="redis",
+            server=self._servers[0],
         )
+        self.find_leader()
+
+    def find_leader(self) -> None:
         self._wait_until(lambda: reply_contains(self._servers[0], b"PING\r\n", b"PONG"))
 
     @staticmethod
@@ -72,9 +75,12 @@ class Etcd(System):
                     *("--initial-cluster", cluster, "--initial-cluster-state", "new"),
                     *("--log-level", "error"),
                 ],
-                name=f"node-{number}",
+                server=client,
             )
         self._servers = clients
+        self.find_leader()
+
+    def find_leader(self) -> None:
         self._wait_until(self._has_leader)
 
     def _has_leader(self) -> bool:
@@ -112,6 +118,7 @@ class ZooKeeper(System):
 
     name = "ZooKeeper"
     protocol = Protocol.ZOOKEEPER
+    warm_up_turns = 80  # the JVM compiles under load
 
     def version(self) -> str:
         self._java()
@@ -122,7 +129,7 @@ class ZooKeeper(System):
         """Starts the nodes, and again if they have a leader but accept no sessions."""
         for _ in range(_ZOOKEEPER_ATTEMPTS):
             self._start_nodes()
-            self._wait_until(self._has_leader)
+            self.find_leader()
             deadline = time.perf_counter() + _ZOOKEEPER_SESSION_TIMEOUT_S
             while time.perf_counter() < deadline:
                 if reply_contains(self._servers[0], _OPEN_SESSION, _REPLY_LENGTH_PREFIX):
@@ -131,6 +138,9 @@ class ZooKeeper(System):
             shutil.rmtree(self.directory)
             self.directory.mkdir()
         raise RuntimeError("ZooKeeper has a leader but accepts no sessions")
+
+    def find_leader(self) -> None:
+        self._wait_until(self._has_leader)
 
     def _start_nodes(self) -> None:
         ports = free_ports(9)
@@ -149,13 +159,16 @@ class ZooKeeper(System):
                 *("tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir={data}"),
                 *(f"clientPort={client}", f"clientPortAddress={LOOPBACK}", "maxClientCnxns=0"),
                 *("4lw.commands.whitelist=srvr,isro", "admin.enableServer=false"),
+                "clientPortListenBacklog=1024",  # with 50, new connections wait for a second
                 *servers,
             ]
             file = data / "zoo.cfg"
             file.write_text("\n".join([*lines, ""]))
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
             classes = ":".join(map(str, _ZOOKEEPER_JAR.parent.glob("*.jar")))
-            self._run([self._java(), "-cp", classes, main, str(file)], name=f"node-{number}")
+            self._run(
+                [self._java(), "-cp", classes, main, str(file)], server=f"{LOOPBACK}:{client}"
+            )
         self._servers = [f"{LOOPBACK}:{port}" for port in clients]
 
     def _has_leader(self) -> bool:
@@ -179,6 +192,7 @@ class PySyncObj(System):
     """Three nodes in memory, which sync nothing, each with a RESP server (`pysyncobj_node.py`)."""
 
     name = "PySyncObj"
+    polls = True
 
     _python = Path("build/peers-venv/bin/python").absolute()
 
@@ -197,11 +211,14 @@ class PySyncObj(System):
         ports = free_ports(6)
         peers = [f"{LOOPBACK}:{port}" for port in ports[:3]]
         program = str(Path(__file__).parent / "pysyncobj_node.py")
-        for number, (own, client) in enumerate(zip(peers, ports[3:], strict=True)):
+        for own, client in zip(peers, ports[3:], strict=True):
             others = ",".join(peer for peer in peers if peer != own)
             command = [str(self._python), "-I", program, own, others, str(client)]
-            self._run(command, name=f"node-{number}")
+            self._run(command, server=f"{LOOPBACK}:{client}")
         self._servers = [f"{LOOPBACK}:{port}" for port in ports[3:]]
+        self.find_leader()
+
+    def find_leader(self) -> None:
         self._wait_until(self._has_leader)
 
     def _has_leader(self) -> bool:

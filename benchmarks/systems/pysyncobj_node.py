@@ -57,7 +57,7 @@ class Client(asyncio.Protocol):
 async def main(own: str, others: str, port: str) -> None:
     store = Store(own, others.split(","))
     loop = asyncio.get_running_loop()
-    await loop.create_server(lambda: Client(store, loop), "127.0.0.1", int(port))
+    await loop.create_server(lambda: Client(store, loop), "127.0.0.1", int(port), backlog=1024)
     await asyncio.Event().wait()
 
 

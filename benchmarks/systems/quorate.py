@@ -1,14 +1,15 @@
 """Quorate itself, from this checkout or from another."""
 
 import asyncio
+import contextlib
 import subprocess
-import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.systems.system import System
 
 from quorate.node.status import NodeStatus
+from quorate.raft.configuration import NodeId
 from quorate.runtime.local_cluster import QUORATE, LocalCluster
 
 
@@ -38,8 +39,8 @@ class Quorate(System):
         self._program = program
 
     def version(self) -> str:
-        command = [sys.executable, "-m", "quorate.cli", "--version"]
-        return subprocess.run(command, capture_output=True, check=True, text=True).stdout.split()[1]
+        command = [*self._program, "--version"]
+        return subprocess.run(command, capture_output=True, check=True, text=True).stdout.strip()
 
     def start(self) -> None:
         self._cluster = LocalCluster.create(
@@ -49,6 +50,9 @@ class Quorate(System):
             program=self._program,
         )
         self._cluster.start()
+        self.find_leader()
+
+    def find_leader(self) -> None:
         leader = asyncio.run(self._cluster.wait_until_serving())
         self._servers = sorted(self._cluster.servers, key=lambda s: s != leader.client_address)
 
@@ -58,11 +62,19 @@ class Quorate(System):
 
     @property
     def leader_pid(self) -> int:
-        """The process of the node that was the leader after the start."""
-        (leader,) = [
-            member.id for member in self._cluster.members if member.client == self._servers[0]
-        ]
-        return self._cluster.pid(leader)
+        """The process of the leader that `find_leader` has found."""
+        return self._cluster.pid(self._node_at(self._servers[0]))
+
+    @contextlib.contextmanager
+    def killed(self, server: str) -> Iterator[None]:
+        self._cluster.kill(self._node_at(server))
+        yield
+        self._cluster.start_node(self._node_at(server))
+        self._wait_until(lambda: len(asyncio.run(self.statuses())) == self._nodes)
+        self.find_leader()
+
+    def _node_at(self, server: str) -> NodeId:
+        return next(member.id for member in self._cluster.members if member.client == server)
 
     async def statuses(self) -> list[NodeStatus]:
         """Returns the statuses of all nodes that answer."""

@@ -1,19 +1,19 @@
 """A system under measurement: its processes, its addresses, and its protocol."""
 
-import os
+import contextlib
+import ctypes
 import shutil
 import socket
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
 from pathlib import Path
 from typing import Self
 
 START_TIMEOUT_S = 60.0
-_STOP_TIMEOUT_S = 10.0
-_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_LIBC = ctypes.CDLL(None)
 
 
 class NotInstalledError(Exception):
@@ -35,15 +35,19 @@ class System(ABC):
         name: the name in the results.
         protocol: the protocol for clients.
         is_replicated: whether it has three nodes, not one.
+        polls: whether it takes much processor time without a load.
+        warm_up_turns: how many turns under load it needs to reach its full speed.
     """
 
     name: str
     protocol = Protocol.RESP
     is_replicated = True
+    polls = False
+    warm_up_turns = 10
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory.absolute()
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}  # by address for clients
         self._servers: list[str] = []
 
     @abstractmethod
@@ -63,39 +67,47 @@ class System(ABC):
         """The addresses for clients, that of the leader first."""
         return self._servers
 
+    @abstractmethod
+    def find_leader(self) -> None:
+        """Waits until the system has a leader, and makes it the first of `servers`."""
+
+    @contextlib.contextmanager
+    def killed(self, server: str) -> Iterator[None]:
+        """Kills a node (SIGKILL), and starts it again when the context ends."""
+        process = self._processes.pop(server)
+        process.kill()
+        process.wait()
+        yield
+        self._run(process.args, server=server)
+        self.find_leader()
+
     def stop(self) -> None:
-        for process in self._processes:
-            process.terminate()
-        deadline = time.perf_counter() + _STOP_TIMEOUT_S
-        for process in self._processes:
-            try:
-                process.wait(max(0.0, deadline - time.perf_counter()))
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+        for process in self._processes.values():
+            process.kill()  # the data is deleted anyway, and etcd takes seconds to stop
+            process.wait()
         self._processes.clear()
 
     @property
     def pids(self) -> list[int]:
-        return [process.pid for process in self._processes]
+        return [process.pid for process in self._processes.values()]
 
     @property
     def cpu_s(self) -> float:
         """The processor time of all its processes so far."""
         return sum(map(_cpu_s, self.pids))
 
-    def _run(self, command: Sequence[str], *, name: str) -> None:
+    def _run(self, command: Sequence[str], *, server: str) -> None:
         """Starts a process in a directory of its own, with its output in the file `log`."""
-        directory = self.directory / name
-        directory.mkdir(parents=True)
-        with (directory / "log").open("wb") as log:
+        directory = self.directory / f"node-{server.rpartition(':')[2]}"
+        directory.mkdir(exist_ok=True)
+        with (directory / "log").open("ab") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log, cwd=directory)
-        self._processes.append(process)
+        self._processes[server] = process
 
     def _wait_until(self, is_ready: Callable[[], bool]) -> None:
         deadline = time.perf_counter() + START_TIMEOUT_S
         while not is_ready():
-            has_exited = any(process.poll() is not None for process in self._processes)
+            has_exited = any(process.poll() is not None for process in self._processes.values())
             if has_exited or time.perf_counter() > deadline:
                 raise RuntimeError(f"{self.name} does not start; see {self.directory}/*/log")
             time.sleep(0.1)
@@ -140,6 +152,8 @@ def reply_contains(address: str, request: bytes, text: bytes) -> bool:
 
 
 def _cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    user, system = int(fields[11]), int(fields[12])
-    return (user + system) / _TICKS_PER_SECOND
+    # `/proc` counts in steps of 10 ms, which is too coarse for short turns.
+    clock = ctypes.c_int()
+    if _LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)) != 0:
+        raise ProcessLookupError(f"server process {pid} has ended")
+    return time.clock_gettime(clock.value)
