@@ -11,6 +11,7 @@ import os
 import sys
 import tomllib
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -29,21 +30,26 @@ def compiled_sources() -> list[Path]:
     return [PACKAGE / folder / f"{name}.py" for folder, names in folders.items() for name in names]
 
 
-def refuse_structs(source: Path) -> None:
-    """Ends the build at a struct: mypyc would drop its options, and so change its encoding."""
+def mistranslations(source: Path) -> Iterator[str]:
+    """Yields an error for each place to which mypyc would silently give another meaning."""
     for node in ast.walk(ast.parse(source.read_bytes())):
         if isinstance(node, ast.ClassDef) and (
             node.keywords or any(ast.unparse(base).endswith("Struct") for base in node.bases)
-        ):
-            sys.exit(f"{source}:{node.lineno}: move {node.name} to a module that is not compiled")
+        ):  # it drops the options of a class, and so changes the encoding of a struct
+            yield f"{source}:{node.lineno}: move {node.name} to a module that is not compiled"
+        if isinstance(node, ast.Slice) and any(
+            isinstance(part, ast.Call) and ast.unparse(part.func) not in {"len", "max", "min"}
+            for part in ast.walk(node)
+        ):  # it evaluates the bounds twice, for a memoryview or a bytearray
+            yield f"{source}:{node.lineno}: move the call out of the slice"
 
 
 def extensions(sources: list[Path]) -> list[Extension]:
     """Translates the modules to C: one library, so that they call each other directly."""
     from mypyc.build import mypycify  # noqa: PLC0415 - only there if it is needed
 
-    for source in sources:
-        refuse_structs(source)
+    if errors := [error for source in sources for error in mistranslations(source)]:
+        sys.exit("\n".join(errors))
     version = f"--python-version={sys.version_info.major}.{sys.version_info.minor}"
     with contextlib.redirect_stdout(io.StringIO()) as output:
         try:

@@ -80,6 +80,7 @@ def test_only_an_interpreted_core_is_reported():
     ("source", "error"),
     [
         ("import msgspec\nclass Point(msgspec.Struct): ...", "move Point to a module"),
+        ("rest = memoryview(b'ab')[int(input()) :]", "move the call out of the slice"),
         ("squares = (n * n for n in range(3))", "would differ from its source"),
     ],
 )

@@ -39,6 +39,8 @@ from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
 
+pytestmark = pytest.mark.interpreted
+
 NODE = NodeId(1)
 SECOND = 1_000_000
 LIMITS = NodeLimits(own_window=8, retry_delay_us=500)

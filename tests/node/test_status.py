@@ -131,6 +131,7 @@ def test_the_status_of_each_node(cluster):
             "pid": 4000 + server.me,
             "connections": 2 if server in (leader, first) else 1,  # the asking client counts
             "version": "1.2.3",
+            "build": "interpreted",
             "client_sockets": [],
             "peer_sockets": [],
             "election_timeout_ms": 500,

@@ -219,6 +219,7 @@ def test_dropped_snapshot_is_over(fetched):
     assert restarted(state).digest() == state.digest()
 
 
+@pytest.mark.interpreted
 def test_empty_sections_are_skipped():
     """A machine may return empty sections while it cleans up, also after the last one."""
 

@@ -52,9 +52,9 @@ def test_oldest_replies_are_dropped(table):
 def test_short_replies_can_be_dropped():
     """Else each further write looks for something to drop, among the replies of all sessions."""
     limits = SessionLimits()
-    most = limits.client_sessions * limits.window * len(KeyValueMachine.dropped_reply)
+    most = limits.client_sessions * limits.window * len(KeyValueMachine().dropped_reply)
     assert most < sessions.MAX_REPLY_BYTES * 7 // 8
-    assert decode_reply(KeyValueMachine.dropped_reply).code == "EXECUTED"
+    assert decode_reply(KeyValueMachine().dropped_reply).code == "EXECUTED"
 
 
 def test_dropped_reply_is_of_its_command(table):

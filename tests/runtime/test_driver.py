@@ -269,6 +269,7 @@ def test_floods_of_requests_are_taken_in_by_turns(new_server: NewServer, run_on_
 
 
 @pytest.mark.parametrize("ends", [False, True])
+@pytest.mark.interpreted
 def test_long_replies_that_wait_for_their_turn_come_in_order_and_before_the_end(
     new_server: NewServer, run_on_loop: Run, monkeypatch: pytest.MonkeyPatch, *, ends: bool
 ) -> None:

@@ -47,7 +47,8 @@ class ReplyWriter:
             return
         rest = memoryview(data)
         if not self._is_paused:
-            rest = rest[self._write_at_once(rest) :]
+            written = self._write_at_once(rest)
+            rest = rest[written:]
         while rest:
             piece = bytes(rest[:PIECE_BYTES])
             rest = rest[PIECE_BYTES:]
