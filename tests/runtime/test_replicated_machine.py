@@ -171,3 +171,10 @@ async def test_old_copy_of_a_directory_stops_its_node(new_node, tmp_path):
             with pytest.raises(OutdatedDataError):
                 await three.apply(b"1")
         assert await one.query(None) == 2
+
+
+async def test_a_query_between_two_commands(alone):
+    """The node took the query for one of the key/value table, and stopped."""
+    async with alone:
+        calls = [alone.apply(b"1"), alone.query("total"), alone.apply(bytearray(b"2"))]
+        assert await asyncio.gather(*calls) == [b"1", 1, b"3"]

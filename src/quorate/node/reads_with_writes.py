@@ -91,9 +91,9 @@ class ReadsWithWrites:
         self._reserved_bytes -= read.reserved_bytes
         self._submitted.pop(read.ticket, None)
 
-    def _longest_reply(self, query: Query, connection: Connection) -> int:
+    def _longest_reply(self, query: object, connection: Connection) -> int:
         """Returns how large the values can be after the writes that come first."""
-        if query.command not in _VALUES:
+        if not isinstance(query, Query) or query.command not in _VALUES:
             return 0
         keys = query.words[1:]
         lengths = [
