@@ -17,7 +17,8 @@ NEW_IN_7_2 = {"WAITAOF"}
 
 def missing_commands():
     """Returns the names in the first column of the table."""
-    rows = re.findall(r"^\| (`[^|]+) \|", PAGE.read_text(), re.MULTILINE)
+    table, _, _ = PAGE.read_text().partition("## Differences")
+    rows = re.findall(r"^\| (`[^|]+) \|", table, re.MULTILINE)
     return re.findall(r"`([^`]+)`", " ".join(rows))
 
 

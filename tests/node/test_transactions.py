@@ -41,6 +41,8 @@ lines = st.one_of(
     st.builds("DEL {}".format, keys),
     st.builds("SETNX {} 5".format, keys),
     st.sampled_from(["GET", "NOSUCH x", "SET a 1 XX NX", "SELECT 0", "RESET", "MGET a b"]),
+    st.sampled_from(["MULTI", "EXEC", "SELECT 1", "CONFIG GET databases"]),
+    st.sampled_from(["MULTI", "EXEC", "CLIENT SETNAME n", "CLIENT GETNAME", "AUTH x"]),
 )
 
 
@@ -121,9 +123,11 @@ def test_lost_watch_is_not_forgotten(cluster):
 @pytest.mark.parametrize(
     ("line", "refusal"),
     [
-        ("INFO", "ERR Command not allowed inside a transaction"),
+        ("HELLO 3", "ERR Command not allowed inside a transaction"),
+        ("CLIENT reply OFF", "ERR Command not allowed inside a transaction"),
         ("QUORATE.SESSION", "ERR Command not allowed inside a transaction"),
-        ("SELECT 1", "ERR SELECT of another database is not supported inside a transaction"),
+        ("SELECT 16", "ERR DB index is out of range"),
+        ("SELECT 01", "ERR value is not an integer or out of range"),
         (f"DEL {'k' * 70_000}", "ERR key exceeds maximum allowed size (65536 bytes)"),
     ],
 )

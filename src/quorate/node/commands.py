@@ -15,6 +15,7 @@ from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
 from quorate.kv.requests import Request as LoggedRequest
 from quorate.kv.requests import Transaction, Watched, encode_request
+from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
@@ -224,8 +225,8 @@ class Parser:
             case _:
                 return None
 
-    def check_transacted(self, words: Arguments, state: ConnectionState, size: int) -> int:
-        """Checks a command between `MULTI` and `EXEC`; returns the number of its database.
+    def check_transacted(self, words: Arguments, state: ConnectionState, size: int) -> None:
+        """Checks a command between `MULTI` and `EXEC`.
 
         Args:
             words: the command and its arguments.
@@ -235,8 +236,18 @@ class Parser:
         Raises:
             CommandError: the call is wrong, or cannot be a part of a transaction.
         """
-        database = state.chosen_database(databases_at(self.level))
-        command = self._transacted(words, database)
+        queue = state.transactions.queue
+        assert queue is not None
+        command = find_command(words, self.level)
+        command.syntax.check_length(words)
+        if words[0] not in TRANSACTED:
+            self._check_local(command, words, len(queue.local_calls))
+        elif command.name == "select":
+            # Redis would go on in the database before, for which the next commands were not meant.
+            if not 0 <= parse_integer(words[1]) < databases_at(self.level):
+                raise CommandError("DB index is out of range")
+        elif queue.selected is None:
+            state.chosen_database(databases_at(self.level))
         most = self._limits.transaction_commands
         if state.transactions.length >= most:
             raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
@@ -244,16 +255,28 @@ class Parser:
         if size > limit:
             raise CommandError(f"transaction exceeds maximum allowed size ({limit} bytes)")
         self._check_sizes(command, words)
-        return database
+
+    def _check_local(self, command: Command, words: Arguments, earlier: int) -> None:
+        """Checks a command that this node executes alone, after `earlier` such commands."""
+        changes_replies = command.name == "hello" or (
+            command.name == "client" and words[1].upper() == b"REPLY"
+        )
+        if changes_replies or command.group == "quorate":
+            raise CommandError("Command not allowed inside a transaction")
+        most = self._limits.transaction_local_commands
+        if earlier >= most:
+            raise CommandError(
+                f"transaction has more than {most} commands about the connection or the server"
+            )
 
     def _transacted(self, words: Arguments, database: int) -> Command:
-        """Returns the command of a call in a transaction on this database."""
+        """Returns the command of a call in `QUORATE.EXEC` on this database."""
         command = find_command(words, self.level)
         command.syntax.check_length(words)
         if words[0] not in TRANSACTED:
             raise CommandError("Command not allowed inside a transaction")
         if command.name == "select" and words[1] != b"%d" % database:
-            raise CommandError("SELECT of another database is not supported inside a transaction")
+            raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
         return command
 
     def _transaction(self, words: Arguments, state: ConnectionState) -> tuple[bytes, Query | None]:

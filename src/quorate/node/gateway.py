@@ -5,10 +5,12 @@ others to `PendingRequests`. It keeps the memory that clients take up within its
 """
 
 from collections import OrderedDict
+from functools import partial
 from itertools import count
 
 import msgspec
 
+from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query
@@ -18,12 +20,13 @@ from quorate.node.commands import Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
+from quorate.node.local_calls import LocalCalls
 from quorate.node.local_commands import LocalCommands
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request, pending_bytes
-from quorate.node.transactions import QUEUED
+from quorate.node.transactions import QUEUED, Queue
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
@@ -61,6 +64,7 @@ class Gateway:
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # for which something can be done now
         self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
+        self._local_calls: dict[int, LocalCalls] = {}  # by connection
         self._connection_ids = count(1)
         self._may_read_slowly = True
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
@@ -120,6 +124,7 @@ class Gateway:
         if connection is not None:
             self._active.pop(connection_id, None)
             self._wanting_room.pop(connection_id, None)
+            self._local_calls.pop(connection_id, None)
             self._pending.forget(connection)
             connection.drop()
             self._memory.forget(connection_id, now)
@@ -232,6 +237,9 @@ class Gateway:
             size += state.transactions.size
             is_watch = command.name == "watch"
             request = self._watch(arguments, state) if is_watch else state.transactions.take_write()
+            if request is not None and queue is not None and queue.has_local_part:
+                self._add_with_local_part(connection, request, queue, size=size, now=now)
+                return
         if request is not None:
             if request.returned is not None:
                 size += self._length(request.returned)
@@ -239,6 +247,12 @@ class Gateway:
             if is_watch:  # what it finds belongs to the `EXEC` behind it
                 connection.awaited = connection.last_slot
             return
+        connection.answer(self._execute_local(command, arguments, connection, now))
+
+    def _execute_local(
+        self, command: Command, arguments: list[bytes], connection: Connection, now: int
+    ) -> bytes:
+        """Executes a command about the connection or the node; returns the reply."""
         answer = self._commands.execute(
             command,
             arguments,
@@ -248,10 +262,33 @@ class Gateway:
             clients=self._connections,
         )
         self._killed += answer.killed
-        connection.answer(answer.reply)
         if answer.closes:
             connection.unread.clear()
             connection.closing = True
+        return answer.reply
+
+    def _add_with_local_part(
+        self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
+    ) -> None:
+        """Begins a transaction that `_finish_transactions` has to complete."""
+        for query in (write.returned, *queue.lengths_in_other_databases()):
+            if query is not None:
+                size += self._length(query)
+        self.add_request(connection.id, write, size=size, now=now)  # in a slot of its own
+        slot = connection.last_slot
+        assert slot is not None
+        self._local_calls[connection.id] = LocalCalls(slot, queue)
+
+    def _finish_transactions(self, now: int) -> None:
+        """Executes the local part of the transactions that have an outcome."""
+        for calls in [each for each in self._local_calls.values() if each.slot.reply is not None]:
+            connection = calls.slot.connection
+            del self._local_calls[connection.id]
+            execute = partial(self._execute_queued, connection, now)
+            calls.finish(execute, self._limits.connection_output_bytes)
+
+    def _execute_queued(self, connection: Connection, now: int, words: list[bytes]) -> bytes:
+        return self._execute_local(find_command(words, self.level), words, connection, now)
 
     def _watch(self, words: list[bytes], state: ConnectionState) -> Request | None:
         """Returns the read of a `WATCH`; None if it is refused."""
@@ -264,11 +301,11 @@ class Gateway:
         """Adds a command to the open transaction; returns the reply."""
         transactions, size = state.transactions, pending_bytes(words)
         try:
-            database = self._parser.check_transacted(words, state, transactions.size + size)
+            self._parser.check_transacted(words, state, transactions.size + size)
         except CommandError:
             transactions.abort()
             raise
-        transactions.add(database, words, size)
+        transactions.add(state.database, words, size)
         return encode_reply(QUEUED, state.protocol)
 
     def _length(self, query: Query) -> int:
@@ -319,6 +356,8 @@ class Gateway:
         Returns:
             Whether the replica got new reads.
         """
+        if self._local_calls:
+            self._finish_transactions(now)
         if self._is_quiet(now, can_submit=can_submit):
             return False
         self._evict_stalled(ready, now)

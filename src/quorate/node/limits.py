@@ -17,6 +17,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         max_reply_bytes: of the values in one reply, since a small MGET may request a large value
             many times.
         transaction_commands: of one transaction, which all nodes execute without a pause.
+        transaction_local_commands: how many of them may concern the connection or the node.
         command_timeout_us: how long a command waits for its outcome once it has begun.
         max_connections: of clients.
         connection_pending: unanswered commands of one connection. At the limit no more is read from
@@ -44,6 +45,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     max_large_value_bytes: int = 16 * 1024 * 1024
     max_reply_bytes: int = 32 * 1024 * 1024
     transaction_commands: int = 10_000
+    transaction_local_commands: int = 100
     command_timeout_us: int = 3_000_000
     max_connections: int = 10_000
     connection_pending: int = 1024

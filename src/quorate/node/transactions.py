@@ -37,12 +37,33 @@ class Queue(msgspec.Struct):
         calls: the database and the words of each.
         size: of the commands in memory.
         failure: why `EXEC` will refuse the transaction; empty if it will not.
+        local_calls: position, database and words of the commands that this node executes alone.
+        selected: the database of the last `SELECT`; None if there was no change of database.
     """
 
     is_supported: bool
     calls: list[tuple[int, list[bytes]]] = msgspec.field(default_factory=list)
     size: int = 0
     failure: str = ""
+    local_calls: list[tuple[int, int | None, list[bytes]]] = msgspec.field(default_factory=list)
+    selected: int | None = None
+
+    @property
+    def has_local_part(self) -> bool:
+        """Whether this node has something to do after the log; see `node.local_calls`."""
+        return bool(self.local_calls) or self.selected is not None
+
+    def database_or(self, database: int | None) -> int | None:
+        """Returns the database of the next command, given that of the connection."""
+        return database if self.selected is None else self.selected
+
+    def lengths_in_other_databases(self) -> list[Query]:
+        """Returns `length_of_reply` for each database but that of the first command."""
+        others: dict[int, list[tuple[int, list[bytes]]]] = {}
+        for call in self.calls:
+            if call[0] != self.calls[0][0]:
+                others.setdefault(call[0], []).append(call)
+        return [query for query in map(length_of_reply, others.values()) if query is not None]
 
     def takes(self, words: list[bytes]) -> bool:
         """Whether a command belongs to the transaction.
@@ -94,11 +115,24 @@ class TransactionState(msgspec.Struct):
 
         return Read(Query(INTERNAL.commands[b"WATCH"], words, database), note)
 
-    def add(self, database: int, words: list[bytes], size: int) -> None:
-        """Adds a command that was checked to the open transaction."""
-        assert self.queue is not None
-        self.queue.calls.append((database, words))
-        self.queue.size += size
+    def add(self, database: int | None, words: list[bytes], size: int) -> None:
+        """Adds a command that was checked to the open transaction.
+
+        Args:
+            database: of the connection.
+            words: the command and its arguments.
+            size: of the command in memory.
+        """
+        queue = self.queue
+        assert queue is not None
+        database = queue.database_or(database)
+        if words[0] not in TRANSACTED:
+            queue.local_calls.append((len(queue.calls), database, words))
+            words = [b"PING"]
+        elif words[0] == b"SELECT" and int(words[1]) != database:
+            database = queue.selected = int(words[1])
+        queue.calls.append((database or 0, words))
+        queue.size += size
         self.size += size
 
     def abort(self) -> None:
@@ -169,10 +203,14 @@ class TransactionState(msgspec.Struct):
 
 
 def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
-    """Returns a query for about how many bytes of values a transaction will answer with."""
+    """Returns a query for about how many bytes of values a transaction will answer with.
+
+    It covers the database of the first command.
+    """
     read = [
         key
-        for _, words in calls
+        for database, words in calls
+        if database == calls[0][0]
         for command in (TRANSACTED[words[0]],)
         for key in (
             [command.returned_key(words)] if command.is_write else command.syntax.keys_of(words)
