@@ -64,9 +64,9 @@ def answers_matched_by_order(patches):
     """RedisLabs/redisraft#26: answers are matched by their order on a connection."""
     forward_answered = RemoteCalls.forward_answered
 
-    def by_order(self, answer):
+    def by_order(self, answer, now):
         oldest = next(iter(self._forwards), answer.id)
-        return forward_answered(self, msgspec.structs.replace(answer, id=oldest))
+        return forward_answered(self, msgspec.structs.replace(answer, id=oldest), now)
 
     patches.setattr(RemoteCalls, "forward_answered", by_order)
 

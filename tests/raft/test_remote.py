@@ -10,7 +10,7 @@ from quorate.raft.messages import Forward, ForwardAnswer, ReadIndex, ReadIndexAn
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
 from quorate.raft.ready import ForwardAnswered, ForwardLost, ForwardRefused, ReadyRead
-from quorate.raft.remote import RemoteCalls
+from quorate.raft.remote import MAX_FORWARD_BACKOFF, RemoteCalls
 from quorate.raft.settings import Settings
 
 LEADER, OTHER = NodeId(2), NodeId(3)
@@ -100,13 +100,15 @@ def test_one_outcome_per_proposal(desk):
     for ticket in (71, 72, 73, 74):
         desk.calls.forward(ticket, LEADER, 1, b"%d" % ticket, now=ticket)
     assert desk.messages()[0] == Forward(1, 1, b"71")
-    assert desk.calls.forward_answered(ForwardAnswer(2, 1, b"ok")) == [ForwardAnswered(72, b"ok")]
-    assert desk.calls.forward_answered(ForwardAnswer(2, 1, b"ok")) == []
-    assert desk.calls.forward_answered(ForwardAnswer(3, 1, None)) == [ForwardRefused(73)]
+    assert desk.calls.forward_answered(ForwardAnswer(2, 1, b"ok"), 80) == [
+        ForwardAnswered(72, b"ok")
+    ]
+    assert desk.calls.forward_answered(ForwardAnswer(2, 1, b"ok"), 80) == []
+    assert desk.calls.forward_answered(ForwardAnswer(3, 1, None), 80) == [ForwardRefused(73)]
     assert desk.calls.deadline() == 1071
     assert desk.calls.expire_forwards(LEADER, 1, 1070) == []
     assert desk.calls.expire_forwards(LEADER, 1, 1071) == [ForwardLost(71)]
-    assert desk.calls.forward_answered(ForwardAnswer(1, 1, b"late")) == []
+    assert desk.calls.forward_answered(ForwardAnswer(1, 1, b"late"), 1072) == []
     assert desk.calls.lose_forwards() == [ForwardLost(74)]
     assert desk.calls.lose_forwards() == []
     assert desk.calls.deadline() is None
@@ -126,3 +128,33 @@ def test_deadline_is_the_earliest(desk):
     assert desk.calls.deadline() == 1000
     assert desk.calls.lose_forwards() == [ForwardLost(71)]
     assert desk.calls.deadline() == 1050
+
+
+def time_out(desk, now, term=1):
+    """Forwards a proposal that gets no answer; returns how long it takes to count as lost."""
+    desk.calls.forward(71, LEADER, term, b"", now)
+    deadline = desk.calls.deadline()
+    assert desk.calls.expire_forwards(LEADER, term, deadline - 1) == []
+    assert desk.calls.expire_forwards(LEADER, term, deadline) == [ForwardLost(71)]
+    return deadline - now
+
+
+def test_timeout_doubles_up_to_a_limit(desk):
+    assert time_out(desk, 0) == 1000
+    waits = [time_out(desk, 100_000 * number) for number in range(1, 11)]
+    assert waits == [1000 * min(2**number, MAX_FORWARD_BACKOFF) for number in range(10)]
+
+
+@pytest.mark.parametrize(("answered_after", "timeout"), [(10, 1000), (1500, 3000)])
+def test_timeout_follows_answers(desk, answered_after, timeout):
+    time_out(desk, 0)
+    time_out(desk, 1000)
+    desk.calls.forward(72, LEADER, 1, b"", now=2000)
+    assert desk.calls.forward_answered(ForwardAnswer(3, 1, b"ok"), 2000 + answered_after)
+    assert time_out(desk, 100_000) == timeout
+
+
+def test_new_term_begins_with_shortest_timeout(desk):
+    time_out(desk, 0)
+    time_out(desk, 1000)
+    assert time_out(desk, 100_000, term=2) == 1000

@@ -711,7 +711,8 @@ class Raft(ServerState):
                     self._clock.read(answer.time_ms, self._now, term=answer.term)
                 self._events.reads.extend(self._remote.read_answered(answer))
             case ForwardAnswer():
-                self._events.forward_outcomes.extend(self._remote.forward_answered(answer))
+                outcomes = self._remote.forward_answered(answer, self._now)
+                self._events.forward_outcomes.extend(outcomes)
 
     def _expire_forwards(self) -> None:
         if self._remote.has_forwards:

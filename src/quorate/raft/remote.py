@@ -3,6 +3,11 @@
 Reads wait here, through elections, until a leader answers. All waiting reads share one request. If
 it is not answered in time, they are asked for again under a new id, so that no read gets an answer
 given before it began.
+
+A proposal that times out is repeated, and a leader that is only slow appends both copies. With a
+fixed timeout its log could grow faster than it commits, for ever. So the timeout doubles whenever
+it expires again (compare RFC 6298 §5.5), and an answer sets it to twice the time that the answer
+took. A single timeout changes nothing, so that a command gets three attempts in its default time.
 """
 
 from quorate.raft.configuration import NodeId
@@ -18,6 +23,9 @@ from quorate.raft.ready import (
 )
 from quorate.raft.records import SentForward, SentReadIndex
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
+
+MAX_FORWARD_BACKOFF = 16
+"""The timeout of forwarded proposals grows to at most this multiple of `forward_timeout_us`."""
 
 
 class RemoteCalls:
@@ -36,6 +44,9 @@ class RemoteCalls:
         self._forwards: dict[int, SentForward] = {}
         self._forwards_kept_until = 0
         self._forward_timeout_us = settings.forward_timeout_us  # of the last one
+        self._backoff_us = 0  # added to the timeout of all proposals under way
+        self._backoff_term = 0
+        self._has_timed_out = False  # since the last answer
 
     # ------------------------------------------------------------------ reads
 
@@ -93,6 +104,9 @@ class RemoteCalls:
 
     def forward(self, ticket: int, leader: NodeId, term: int, data: bytes, now: int) -> None:
         """Sends proposals to the leader."""
+        if term != self._backoff_term:
+            self._backoff_term, self._backoff_us = term, 0
+            self._has_timed_out = False
         request_id = self._outbox.take_id()
         is_large = len(data) > self._settings.large_entry_bytes
         extra_us = len(data) // SLOWEST_DISK_BYTES_PER_US if is_large else 0
@@ -101,13 +115,16 @@ class RemoteCalls:
         self._forwards[request_id] = SentForward(ticket, leader, term, expires_at)
         self._outbox.send(leader, Forward(request_id, term, data))
 
-    def forward_answered(self, answer: ForwardAnswer) -> list[ForwardOutcome]:
+    def forward_answered(self, answer: ForwardAnswer, now: int) -> list[ForwardOutcome]:
         """Returns the outcome of a forwarded proposal, unless it was reported as lost before."""
         forwarded = self._forwards.pop(answer.id, None)
         if forwarded is None:
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
+        took_us = now - forwarded.expires_at + self._settings.forward_timeout_us
+        self._set_timeout(2 * took_us)
+        self._has_timed_out = False
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
     def expire_forwards(self, leader: NodeId | None, term: int, now: int) -> list[ForwardOutcome]:
@@ -123,12 +140,20 @@ class RemoteCalls:
             return []
         lost: dict[int, ForwardOutcome] = {}
         for request_id, forwarded in self._forwards.items():
-            if forwarded.expires_at > now:
+            if forwarded.expires_at + self._backoff_us > now:
                 break
             lost[request_id] = ForwardLost(forwarded.ticket)
         for request_id in lost:
             del self._forwards[request_id]
+        if lost:
+            if self._has_timed_out:
+                self._set_timeout(2 * (self._settings.forward_timeout_us + self._backoff_us))
+            self._has_timed_out = True
         return list(lost.values())
+
+    def _set_timeout(self, timeout_us: int) -> None:
+        shortest_us = self._settings.forward_timeout_us
+        self._backoff_us = max(0, min(timeout_us, MAX_FORWARD_BACKOFF * shortest_us) - shortest_us)
 
     def postpone_forwards(self, now: int) -> None:
         """Gives forwarded proposals more time, because the leader is busy with a large message.
@@ -150,4 +175,4 @@ class RemoteCalls:
         if not self._forwards:
             return due
         oldest = next(iter(self._forwards.values()))
-        return earliest(due, max(oldest.expires_at, self._forwards_kept_until))
+        return earliest(due, max(oldest.expires_at + self._backoff_us, self._forwards_kept_until))

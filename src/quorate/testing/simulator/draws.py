@@ -2,8 +2,6 @@
 
 import random
 
-import msgspec
-
 from quorate.clerk.settings import ClerkSettings
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
@@ -50,10 +48,6 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         max_committed_bytes=rng.choice((1, 1_024, 256 * 1024)),
         max_chunk_bytes=rng.choice((2_000, 20_000, 512 * 1024)),
     )
-    if raft.max_appends_in_flight == raft.max_append_bytes == 1:
-        # A log that has grown in an outage then takes seconds. If nodes repeated what they forward
-        # too soon, it would grow for ever.
-        raft = msgspec.structs.replace(raft, forward_timeout_us=1_000_000)
     return ServerSettings(
         node=NodeSettings(
             raft=raft,
