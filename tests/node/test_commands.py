@@ -124,7 +124,7 @@ def test_every_command_is_tested():
     below = {"HELLO", "ONCE", "QUIT", "QUORATE.SESSION"}
     in_test_status = {"INFO", "QUORATE.LEADER", "QUORATE.STATUS"}
     # In the modules on levels, members, server commands, servers, snapshots, transactions.
-    elsewhere = {"QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
+    elsewhere = {"DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK"}
     elsewhere |= {"QUORATE.EXEC", "QUORATE.READ", "TIME", "WAIT", "ROLE", "SENTINEL"}
     elsewhere |= {"BGSAVE", "LASTSAVE"}

@@ -40,6 +40,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     max_value_bytes: int | None = None
     max_raft_state: int | str | None = None
     preview_level: bool | None = None
+    enable_debug_command: bool | None = None
 
 
 def load_config_file(path: Path) -> ConfigFile:

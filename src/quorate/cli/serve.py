@@ -177,6 +177,12 @@ _STOP_MARGIN_S = 6.0
     "the option changes nothing.",
 )
 @click.option(
+    "--enable-debug-command",
+    is_flag=True,
+    envvar="QUORATE_ENABLE_DEBUG_COMMAND",
+    help="Let any client block this node with DEBUG SLEEP. For tests only.",
+)
+@click.option(
     "--stop-with-stdin",
     is_flag=True,
     envvar="QUORATE_STOP_WITH_STDIN",

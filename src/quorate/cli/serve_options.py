@@ -29,6 +29,7 @@ from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 _MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
 _MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
 _MAX_CLUSTER_ID_LENGTH = 64
+_DEBUG_SLEEP_US = 60_000_000
 
 
 class ConfigError(Exception):
@@ -56,6 +57,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     max_value_bytes: int
     max_raft_state: int
     preview_level: bool
+    enable_debug_command: bool
 
 
 def server_config(options: ServeOptions) -> ServerConfig:
@@ -113,6 +115,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 max_key_bytes=options.max_key_bytes,
                 max_value_bytes=min(options.max_value_bytes, DEFAULT_MAX_VALUE_BYTES),
                 max_large_value_bytes=options.max_value_bytes,
+                debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
             levels=PREVIEW_LEVELS if options.preview_level else LEVELS,
         ),

@@ -19,6 +19,7 @@ from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
+from quorate.node.debug import parse_sleep_us
 from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
 from quorate.node.local_commands import LocalCommands
@@ -32,7 +33,7 @@ from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import LargeRequestLimits
-from quorate.wire.resp_reply import encode_error, encode_reply
+from quorate.wire.resp_reply import OK, encode_error, encode_reply
 
 _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
 
@@ -58,6 +59,7 @@ class Gateway:
         self._commands = commands
         self._statistics = commands.statistics
         self._killed: list[int] = []
+        self._sleep_us = 0
         self._limits = limits
         self._parser = Parser(limits)
         self._memory = ClientMemory(limits)
@@ -253,6 +255,11 @@ class Gateway:
         self, command: Command, arguments: list[bytes], connection: Connection, now: int
     ) -> bytes:
         """Executes a command about the connection or the node; returns the reply."""
+        if command.name == "debug":
+            longest_us = self._limits.debug_sleep_us
+            self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(arguments, longest_us))
+            self._active[connection.id] = connection  # also if the client wants no reply
+            return OK
         answer = self._commands.execute(
             command,
             arguments,
@@ -371,6 +378,8 @@ class Gateway:
             self._send_reply(slot, ready)
         self._serve_active(ready, now)
         self._pass_on_questions(ready)
+        if self._sleep_us:
+            ready.sleep_us, self._sleep_us = ready.sleep_us + self._sleep_us, 0
         return self._pending.submit(now, can_submit=can_submit)
 
     def deadline(self, now: int) -> int | None:

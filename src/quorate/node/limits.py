@@ -36,6 +36,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
             it.
         retry_delay_us: pause before a refused operation is submitted again.
         session_keepalive_us: the longest time in which the node does not use its own session.
+        debug_sleep_us: how long `DEBUG SLEEP` may block the node; 0 refuses `DEBUG`.
     """
 
     request: RequestLimits = RequestLimits()
@@ -58,3 +59,4 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     own_window: int = 32_768
     retry_delay_us: int = 20_000
     session_keepalive_us: int = 300_000_000
+    debug_sleep_us: int = 0

@@ -17,6 +17,7 @@ class GatewayReady(msgspec.Struct):
         killed: the same for those that another client has ended.
         questions: commands to pass on to other members: (ticket, client address, command). Each
             needs `question_answered`.
+        sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
     """
 
     replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
@@ -25,6 +26,7 @@ class GatewayReady(msgspec.Struct):
     evicted: list[int] = msgspec.field(default_factory=list)
     killed: list[int] = msgspec.field(default_factory=list)
     questions: list[tuple[int, str, tuple[bytes, ...]]] = msgspec.field(default_factory=list)
+    sleep_us: int = 0
 
 
 class NodeReady(msgspec.Struct, frozen=True):

@@ -5,6 +5,7 @@ that no flood of requests or replies keeps a node from its peers for an election
 """
 
 import logging
+import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -195,6 +196,8 @@ class Clients:
 
     def carry_out(self, ready: GatewayReady) -> None:
         """Sends replies and ends connections."""
+        if ready.sleep_us:
+            time.sleep(ready.sleep_us / 1e6)  # `DEBUG SLEEP` blocks the event loop on purpose
         if ready.replies or self._delayed:
             self._send(ready.replies)
         for connection in ready.closing:
