@@ -9,7 +9,7 @@ from tests.node.cluster import Cluster, encode
 from quorate.codec.batch import Submission, decode_batch
 from quorate.node.limits import NodeLimits
 from quorate.node.pending_requests import MAX_JOINED_BYTES
-from quorate.node.requests import REQUEST_BYTES
+from quorate.node.request_sizes import REQUEST_BYTES
 from quorate.raft.entry import EntryKind
 from quorate.replica.settings import SessionLimits
 

@@ -13,7 +13,7 @@ import pytest
 from tests.node.cluster import Cluster
 
 from quorate.node.limits import NodeLimits
-from quorate.node.requests import pending_bytes
+from quorate.node.request_sizes import pending_bytes
 from quorate.raft.messages import Forward, ReadIndex
 from quorate.replica.settings import SessionLimits
 

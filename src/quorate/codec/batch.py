@@ -73,11 +73,8 @@ Operation = Submission | OpenSession
 
 def operation_bytes(operation: Operation) -> int:
     """An upper estimate of the bytes that an operation takes in an entry."""
-    match operation:
-        case Submission(commands=commands):
-            return _OVERHEAD_BYTES + sum(map(len, commands)) + _OVERHEAD_PER_COMMAND * len(commands)
-        case OpenSession():
-            return _OVERHEAD_BYTES
+    commands = operation.commands if isinstance(operation, Submission) else ()
+    return _OVERHEAD_BYTES + sum(map(len, commands)) + _OVERHEAD_PER_COMMAND * len(commands)
 
 
 _OVERHEAD_BYTES = 32

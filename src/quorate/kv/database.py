@@ -7,6 +7,7 @@ frees the same keys with the same entry, so all of them have the same keys in th
 
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
+from typing import Final
 from weakref import ReferenceType, ref
 from zlib import crc32
 
@@ -30,7 +31,9 @@ from quorate.kv.values import (
 NEVER = 2**63
 """Later than any deadline."""
 _TIME_BYTES = 8
-_CHANGE_SHIFT = 20  # 12 bits of 32: few keys that change share a place with one that is watched
+_CHANGE_SHIFT: Final = (
+    20  # 12 bits of 32: few keys that change share a place with one that is watched
+)
 _DRAWS = 5
 _SAMPLES = 16
 _SEARCHED = 3_000

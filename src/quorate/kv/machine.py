@@ -5,6 +5,7 @@ level in force there, so that old entries keep their meaning. Level 1 is in `lev
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
@@ -27,7 +28,7 @@ from quorate.kv.requests import (
     encode_reply,
 )
 
-_decode = msgspec.msgpack.Decoder(
+_decode: Final = msgspec.msgpack.Decoder(
     level1.Put | level1.Append | level1.Delete | level1.PutMany | Request | Transaction
 ).decode
 
@@ -88,7 +89,7 @@ class KeyValueMachine:
             # By far the most frequent: this saves a call.
             keyspace.databases[0].set(decoded.key, decoded.value)
             return OK_REPLY
-        if not isinstance(decoded, Request | Transaction):
+        if not isinstance(decoded, (Request, Transaction)):
             return level1.apply(decoded, keyspace)
         if self._level == 1:
             return level1.MALFORMED

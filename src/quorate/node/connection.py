@@ -13,16 +13,8 @@ from collections import deque
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.requests import (
-    ANSWER_BYTES,
-    Call,
-    Immediate,
-    Question,
-    Read,
-    ReadBeforeWrite,
-    Request,
-    Write,
-)
+from quorate.node.request_sizes import ANSWER_BYTES
+from quorate.node.requests import Call, Immediate, Question, Read, ReadBeforeWrite, Request, Write
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
 
@@ -185,12 +177,14 @@ class Connection:
     # ------------------------------------------------------------------ requests
 
     def may_begin(self, request: Request) -> bool:
-        """Whether this request does not have to wait for earlier ones.
+        """Whether this request, which has its slot, does not have to wait for earlier ones.
 
         Calls of `ONCE` wait neither for each other nor for reads.
         """
         if not self.is_writable or (self._sendable_bytes > 0 and self.room <= 0):
             return False
+        if len(self._slots) == 1:
+            return True  # the slot is its own
         running = self.running
         if isinstance(request, Write):
             return not running[Read] and not running[Call]

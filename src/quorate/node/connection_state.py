@@ -6,8 +6,6 @@ this state is refused, later commands must not take effect where they were not m
 refused, until the client ends that state.
 """
 
-import msgspec
-
 from quorate.kv.errors import CommandError
 from quorate.node.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
@@ -16,7 +14,7 @@ ALL_REQUESTS = -1
 """As `muted_requests`: the present request and all later ones."""
 
 
-class ConnectionState(msgspec.Struct):
+class ConnectionState:
     """The state of a connection, as it is at first and after `RESET`.
 
     Attributes:
@@ -29,13 +27,14 @@ class ConnectionState(msgspec.Struct):
         database: the number of the chosen one; None after one was chosen that does not exist.
     """
 
-    protocol: RespVersion = 2
-    name: bytes = b""
-    library: bytes = b""
-    library_version: bytes = b""
-    muted_requests: int = 0
-    transactions: TransactionState = msgspec.field(default_factory=TransactionState)
-    database: int | None = 0
+    def __init__(self) -> None:
+        self.protocol: RespVersion = 2
+        self.name = b""
+        self.library = b""
+        self.library_version = b""
+        self.muted_requests = 0
+        self.transactions = TransactionState()
+        self.database: int | None = 0
 
     def chosen_database(self, databases: int) -> int:
         """Returns the number of the database. Refuses a command on keys while none is chosen.

@@ -26,7 +26,8 @@ from quorate.node.local_commands import LocalCommands
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
-from quorate.node.requests import Request, pending_bytes
+from quorate.node.request_sizes import pending_bytes
+from quorate.node.requests import Request
 from quorate.node.transactions import QUEUED, Queue
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
@@ -313,7 +314,7 @@ class Gateway:
             transactions.abort()
             raise
         transactions.add(state.database, words, size)
-        return encode_reply(QUEUED, state.protocol)
+        return QUEUED
 
     def _length(self, query: Query) -> int:
         """Returns the length of the value that a write will answer with, as far as is known.
@@ -446,6 +447,8 @@ class Gateway:
 
         They are served in turn: one that needs more room than there is goes behind the others.
         """
+        if not self._active and not self._wanting_room:
+            return
         active = self._active.copy()
         self._active.clear()
         for _ in range(len(self._wanting_room)):

@@ -23,7 +23,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         connection_pending: unanswered commands of one connection. At the limit no more is read from
             it.
         connection_pending_bytes: the same in memory that the commands take up; see
-            `requests.pending_bytes`.
+            `request_sizes.pending_bytes`.
         connection_output_bytes: replies that one connection has not read. At the limit none of its
             commands begins, and none of its reads is answered.
         node_pending_bytes: as `connection_pending_bytes`, for all connections together.

@@ -7,6 +7,7 @@ and after `command_timeout_us` without an outcome it is answered with an error.
 
 from collections import OrderedDict
 from itertools import count
+from typing import Final
 
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
@@ -35,7 +36,7 @@ from quorate.replica.outcomes import (
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply
 
-MAX_JOINED_BYTES = 64 * 1024
+MAX_JOINED_BYTES: Final = 64 * 1024
 """Writes of a connection that arrive together are submitted as one up to this size."""
 
 
@@ -146,23 +147,23 @@ class PendingRequests:
 
     def _begin(self, request: Request, slot: Slot) -> None:
         slot.connection.running[slot.kind] += 1
-        match request:
-            case Write():
-                slot.connection.written_bytes += len(request.command)
-                self._unanswered[slot] = write = PendingWrite(slot, [request.command])
-                self._own_session.add(write)
-                self._joinable = write
-            case Read():
-                ticket = next(self._tickets)
-                self._unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
-                self._new_reads[ticket] = request.query
-            case Call():
-                self._unanswered[slot] = call = PendingCall(slot, request.operation)
-                self._calls.add(call)
-            case Question():
-                ticket = next(self._tickets)
-                self._unanswered[slot] = PendingQuestion(ticket)
-                self._questions.add(ticket, request, slot)
+        if type(request) is Write:  # quicker than `match`, and every request passes here
+            slot.connection.written_bytes += len(request.command)
+            self._unanswered[slot] = write = PendingWrite(slot, [request.command])
+            self._own_session.add(write)
+            self._joinable = write
+        elif type(request) is Read:
+            ticket = next(self._tickets)
+            self._unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
+            self._new_reads[ticket] = request.query
+        elif type(request) is Call:
+            self._unanswered[slot] = call = PendingCall(slot, request.operation)
+            self._calls.add(call)
+        else:
+            assert isinstance(request, Question)
+            ticket = next(self._tickets)
+            self._unanswered[slot] = PendingQuestion(ticket)
+            self._questions.add(ticket, request, slot)
 
     def begin_backlog(self, connection: Connection, now: int) -> None:
         """Begins the requests of a backlog that do not have to wait any more."""
@@ -247,13 +248,12 @@ class PendingRequests:
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
-        match report:
-            case ReadReady():
-                self._read_ready(report.ticket)
-            case ReadAnswered():
-                self._read_answered(report)
-            case _:
-                self._take_outcome(report, now)
+        if isinstance(report, ReadReady):
+            self._read_ready(report.ticket)
+        elif isinstance(report, ReadAnswered):
+            self._read_answered(report)
+        else:
+            self._take_outcome(report, now)
 
     def _take_outcome(self, outcome: Outcome, now: int) -> None:
         is_own = self._own_session.has_submitted(outcome.ticket)

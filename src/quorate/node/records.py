@@ -1,12 +1,10 @@
 """What a node keeps about requests under way: records without logic."""
 
-import msgspec
-
 from quorate.node.connection import Slot
 from quorate.node.requests import Read
 
 
-class PendingWrite(msgspec.Struct, eq=False):
+class PendingWrite:
     """Writes of one plain connection that arrived together. They are submitted together.
 
     Attributes:
@@ -17,11 +15,12 @@ class PendingWrite(msgspec.Struct, eq=False):
         replies: to the first commands, as far as they are known.
     """
 
-    slot: Slot
-    commands: list[bytes]
-    seq: int = 0
-    submissions: int = 0
-    replies: tuple[bytes, ...] = ()
+    def __init__(self, slot: Slot, commands: list[bytes]) -> None:
+        self.slot = slot
+        self.commands = commands
+        self.seq = 0
+        self.submissions = 0
+        self.replies: tuple[bytes, ...] = ()
 
     @property
     def first_unanswered(self) -> int:
@@ -29,7 +28,7 @@ class PendingWrite(msgspec.Struct, eq=False):
         return self.seq + len(self.replies)
 
 
-class SubmittedWrites(msgspec.Struct, frozen=True):
+class SubmittedWrites:
     """One submission of consecutive writes; without writes, it opens or keeps the session.
 
     Attributes:
@@ -39,13 +38,16 @@ class SubmittedWrites(msgspec.Struct, frozen=True):
         writes: the writes.
     """
 
-    session: int
-    epoch: int
-    first_seq: int
-    writes: tuple[PendingWrite, ...]
+    def __init__(
+        self, session: int, epoch: int, first_seq: int, writes: tuple[PendingWrite, ...]
+    ) -> None:
+        self.session = session
+        self.epoch = epoch
+        self.first_seq = first_seq
+        self.writes = writes
 
 
-class PendingRead(msgspec.Struct, frozen=True):
+class PendingRead:
     """A read that may not be answered yet.
 
     Attributes:
@@ -55,13 +57,15 @@ class PendingRead(msgspec.Struct, frozen=True):
         reserved_bytes: for the reply, if the read runs with a write.
     """
 
-    ticket: int
-    slot: Slot
-    read: Read
-    reserved_bytes: int = 0
+    def __init__(self, ticket: int, slot: Slot, read: Read, reserved_bytes: int = 0) -> None:
+        self.ticket = ticket
+        self.slot = slot
+        self.read = read
+        self.reserved_bytes = reserved_bytes
 
 
-class PendingQuestion(msgspec.Struct, frozen=True):
+class PendingQuestion:
     """A command that another member is to answer."""
 
-    ticket: int
+    def __init__(self, ticket: int) -> None:
+        self.ticket = ticket

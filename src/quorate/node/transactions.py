@@ -9,17 +9,16 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 
 from collections.abc import Sequence
 
-import msgspec
-
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
-from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
+from quorate.kv.replies import OK, ErrorReply, Reply
 from quorate.kv.requests import Transaction, Watched, encode_request
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.requests import Read, Write
+from quorate.wire.resp_reply import encode_simple_string
 
-QUEUED = SimpleString("QUEUED")
+QUEUED = encode_simple_string("QUEUED")
 _WATCHED_BYTES = 300
 """Measured memory of a watched key, without its own bytes."""
 _NOT_SUPPORTED = "transactions are not supported"
@@ -29,7 +28,7 @@ _NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WAT
 """Commands that are executed even between `MULTI` and `EXEC`."""
 
 
-class Queue(msgspec.Struct):
+class Queue:
     """The commands since `MULTI`.
 
     Attributes:
@@ -41,12 +40,13 @@ class Queue(msgspec.Struct):
         selected: the database of the last `SELECT`; None if there was no change of database.
     """
 
-    is_supported: bool
-    calls: list[tuple[int, list[bytes]]] = msgspec.field(default_factory=list)
-    size: int = 0
-    failure: str = ""
-    local_calls: list[tuple[int, int | None, list[bytes]]] = msgspec.field(default_factory=list)
-    selected: int | None = None
+    def __init__(self, *, is_supported: bool, failure: str = "") -> None:
+        self.is_supported = is_supported
+        self.calls: list[tuple[int, list[bytes]]] = []
+        self.size = 0
+        self.failure = failure
+        self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
+        self.selected: int | None = None
 
     @property
     def has_local_part(self) -> bool:
@@ -79,7 +79,7 @@ class Queue(msgspec.Struct):
         return True
 
 
-class TransactionState(msgspec.Struct):
+class TransactionState:
     """What the transaction commands of a connection have set.
 
     Attributes:
@@ -89,10 +89,11 @@ class TransactionState(msgspec.Struct):
         has_lost_watch: whether a `WATCH` had no answer, so that `EXEC` must not execute anything.
     """
 
-    queue: Queue | None = None
-    watched: dict[tuple[int, bytes], Watched] = msgspec.field(default_factory=dict)
-    size: int = 0
-    has_lost_watch: bool = False
+    def __init__(self) -> None:
+        self.queue: Queue | None = None
+        self.watched: dict[tuple[int, bytes], Watched] = {}
+        self.size = 0
+        self.has_lost_watch = False
 
     @property
     def length(self) -> int:

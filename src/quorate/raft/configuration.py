@@ -91,12 +91,12 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     # ------------------------------------------------------------------ majorities
 
-    @property
+    @cached_property
     def voter_ids(self) -> tuple[NodeId, ...]:
         """The ids of all voting members."""
         return tuple([member.id for member in self.voters])
 
-    @property
+    @cached_property
     def majority(self) -> int:
         """How many voters are a majority."""
         return len(self.voters) // 2 + 1
@@ -111,8 +111,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
         With `value_of` = the `match_index` of a server, that is the last index on a majority.
         """
-        descending = sorted([value_of(member.id) for member in self.voters], reverse=True)
-        return descending[self.majority - 1]
+        return sorted(map(value_of, self.voter_ids))[-self.majority]
 
     # ------------------------------------------------------------------ members
 
@@ -130,7 +129,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     def is_voter(self, node: NodeId) -> bool:
         """Whether it is a voting member."""
-        return any(member.id == node for member in self.voters)
+        return node in self.voter_ids
 
     # ------------------------------------------------------------------ the next configuration
 

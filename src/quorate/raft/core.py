@@ -581,6 +581,8 @@ class Raft(ServerState):
                 self._role.receive_snapshot_needed(sender, answer, self._now)
 
     def _advance_commit_index(self, leader: Leader) -> None:
+        if self.commit_index == self._log.last_index:
+            return
         commit_index = advanced_commit_index(
             commit_index=self.commit_index,
             current_term=self.current_term,

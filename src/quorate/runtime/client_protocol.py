@@ -4,13 +4,13 @@ import asyncio
 import os
 from collections import deque
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
 from quorate.runtime.clients import Clients
 
 LINGER_S = 1.0
 """For this time after the last reply, input of the client is read and dropped."""
-PIECE_BYTES = 64 * 1024
+PIECE_BYTES: Final = 64 * 1024
 """The most that a transport holds of a client's replies at a time."""
 
 

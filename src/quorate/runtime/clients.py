@@ -9,23 +9,23 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Protocol, cast
+from typing import Final, Protocol, cast
 
 from quorate.node.gateway import Gateway
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.runtime.clock import monotonic_us
 
-DATA_TIME_US = 20_000
+DATA_TIME_US: Final = 20_000
 """How long one turn takes in data from clients. The rest waits for the next turn."""
-SLICE_BYTES = 4 * 1024
+SLICE_BYTES: Final = 4 * 1024
 """Data is taken in by slices of this size, with a look at the clock after each.
 
 Data left over from earlier turns is taken in one slice per client in turn.
 """
 REPLY_TIME_US = 20_000
 """How long one turn sends large replies. The rest waits for the next turn."""
-LONG_REPLY_BYTES = 4 * 1024
+LONG_REPLY_BYTES: Final = 4 * 1024
 """Larger replies are sent only within `REPLY_TIME_US`."""
 READ_BYTES = 256 * 1024
 """The most that is read from a client at a time, before any limit is checked."""
@@ -139,7 +139,7 @@ class Clients:
             self._data_until_us = now + DATA_TIME_US
         assert connection not in self._untaken, "nothing is read from a client that is paused"
         if size <= SLICE_BYTES and now < self._data_until_us:
-            data = bytes(self._read_buffer[:size])
+            data = self._read_buffer[:size].tobytes()
             if self._gateway.client_data(connection, data, now):
                 self._pause(connection)
         else:

@@ -78,10 +78,12 @@ class DirectoryFile:
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def write_at(self, offset: int, data: bytes) -> None:
-        with _translated(self._path, "write to"):
+        try:  # here and in `sync`, `_translated` would take 6 % of a leader's time
             written = os.pwrite(self._descriptor, data, offset)
             while written < len(data):
                 written += os.pwrite(self._descriptor, data[written:], offset + written)
+        except OSError as error:
+            raise _storage_error(error, self._path, "write to") from error
 
     def truncate(self, size: int) -> None:
         assert size <= self.size
@@ -102,13 +104,15 @@ class DirectoryFile:
             offset += len(_ZEROS)
 
     def sync(self) -> None:
-        with _translated(self._path, "sync"):
+        try:
             if self._is_truncated:
                 # By POSIX, fdatasync need not write metadata that reading does not need, such as a
                 # smaller size.
                 _sync(self._descriptor)
             else:
                 _sync_data(self._descriptor)
+        except OSError as error:
+            raise _storage_error(error, self._path, "sync") from error
         self._is_truncated = False
 
     def close(self) -> None:

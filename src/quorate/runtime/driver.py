@@ -386,6 +386,8 @@ class Driver:
         self._use_disk(ready)
 
     def _send_messages(self, messages: list[Envelope]) -> None:
+        if not messages:
+            return
         by_peer: dict[NodeId, list[PeerMessage]] = {}
         for envelope in messages:
             by_peer.setdefault(envelope.to, []).append(envelope.message)

@@ -20,7 +20,8 @@ import msgspec
 from quorate.clerk.errors import NotExecutedError, OutcomeUnknownError, exception_of
 from quorate.kv.replies import ErrorReply
 from quorate.node.node import Node
-from quorate.node.requests import REQUEST_BYTES, Read, Request, Write
+from quorate.node.request_sizes import REQUEST_BYTES
+from quorate.node.requests import Read, Request, Write
 from quorate.node.service import Service
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo

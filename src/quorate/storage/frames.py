@@ -24,18 +24,18 @@ This module knows neither segments nor what the contents mean.
 
 import struct
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorate.codec import crc32c
 from quorate.storage.disk import SECTOR_SIZE, File
 
-MAGIC = b"QFRM"
-_FIELDS = struct.Struct("<4sIQI")
-_CHECKSUMS = struct.Struct("<II")
+MAGIC: Final = b"QFRM"
+_FIELDS: Final = struct.Struct("<4sIQI")
+_CHECKSUMS: Final = struct.Struct("<II")
 _HEADER = struct.Struct("<4xIQIII")
-HEADER_SIZE = _HEADER.size
+HEADER_SIZE: Final = _HEADER.size
 """Bytes before the contents."""
-MAX_CONTENTS = 2**32 - 1
+MAX_CONTENTS: Final = 2**32 - 1
 """The largest value of the length field."""
 
 _ZERO_SECTOR = bytes(SECTOR_SIZE)

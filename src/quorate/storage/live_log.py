@@ -148,6 +148,8 @@ class _Runs:
 
     def set_from(self, index: int, value: int) -> None:
         """Sets the number for this index and all later ones."""
+        if self._values and self._values[-1] == value and self._firsts[-1] <= index:
+            return
         position = bisect_left(self._firsts, index)
         del self._firsts[position:]
         del self._values[position:]

@@ -6,10 +6,11 @@ This module does not know what a body means.
 
 import enum
 import struct
+from typing import Final
 
 from quorate.codec import crc32c
 
-_HEADER = struct.Struct(">IIB")
+_HEADER: Final = struct.Struct(">IIB")
 
 
 class FrameError(ValueError):
@@ -33,13 +34,18 @@ class FrameKind(enum.IntEnum):
     """How many bytes of pieces have been received on this connection."""
 
 
-_KINDS = {int(kind): kind for kind in FrameKind}
-_CRC_OF_KIND = {kind: crc32c.value(bytes([kind])) for kind in FrameKind}
+_KINDS: Final = {int(kind): kind for kind in FrameKind}
+_CRC_OF_KIND: Final = {kind: crc32c.value(bytes([kind])) for kind in FrameKind}
 
 
 def encode_frame(kind: FrameKind, body: bytes) -> bytes:
     crc = crc32c.extend(_CRC_OF_KIND[kind], body)
     return _HEADER.pack(len(body), crc, kind) + body
+
+
+def _copy(buffer: bytes | bytearray, start: int, end: int) -> bytes:
+    """Copies a part of a buffer, once."""
+    return buffer[start:end] if isinstance(buffer, bytes) else bytes(memoryview(buffer)[start:end])
 
 
 class FrameReader:
@@ -87,7 +93,7 @@ class FrameReader:
         if available < end:
             self._drop_returned()
             return None
-        body = bytes(memoryview(self._buffer)[start:end])
+        body = _copy(self._buffer, start, end)
         if crc32c.extend(_CRC_OF_KIND[kind], body) != crc:
             raise FrameError("frame with a wrong checksum")
         self._position = end
@@ -104,5 +110,5 @@ class FrameReader:
 
     def _drop_returned(self) -> None:
         if self._position:
-            self._buffer = bytes(memoryview(self._buffer)[self._position :])
+            self._buffer = _copy(self._buffer, self._position, len(self._buffer))
             self._position = 0

@@ -11,7 +11,7 @@ header `Host:`, which follows every other method.
 """
 
 import re
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import hiredis
 
@@ -23,7 +23,7 @@ from quorate.wire.resp_patterns import read_number
 
 _STAR = ord("*")
 _HTTP = frozenset({b"POST", b"HOST:"})
-_MAX_REUSED_READER_BYTES = 64 * 1024
+_MAX_REUSED_READER_BYTES: Final = 64 * 1024
 """hiredis keeps a buffer as large as its largest input; after a larger one it is made anew."""
 
 # Redis ignores an array without elements, be it empty, null, or of any negative length.
@@ -169,8 +169,12 @@ class RequestParser:
 
     def _parse_arrays(self, buffer: bytes | bytearray, start: int, end: int) -> list[list[bytes]]:
         """Parses complete arrays, those in `buffer[start:end]`, with hiredis."""
+        if start == end:
+            return []
         self._reader.feed(buffer, start, end - start)  # type: ignore[arg-type]  # takes any buffer
-        requests: list[list[bytes]] = list(iter(self._reader.gets, None))
+        requests: list[list[bytes]] = []
+        while (request := self._reader.gets()) is not None:
+            requests.append(request)
         if end - start > _MAX_REUSED_READER_BYTES:
             self._reader = hiredis.Reader(notEnoughData=None)
         return requests

@@ -5,14 +5,14 @@ nested reply. This module does not know which reply a command has.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from quorate.kv.replies import ErrorReply, NullArray, Reply, SimpleString
 
 RespVersion: TypeAlias = Literal[2, 3]
 """The protocol of a connection: 2 until the client sends `HELLO 3`."""
 
-OK = b"+OK\r\n"
+OK: Final = b"+OK\r\n"
 
 _NULL = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY = {2: b"*-1\r\n", 3: b"_\r\n"}
@@ -52,9 +52,9 @@ def encode_error(code: str, text: str) -> bytes:
 
 def encode_reply(reply: Reply, version: RespVersion) -> bytes:
     """Encodes any reply. In RESP2 a mapping becomes an array of keys, each before its value."""
+    if isinstance(reply, bytes):  # by far the most frequent
+        return encode_bulk(reply)
     match reply:
-        case bytes():
-            return encode_bulk(reply)
         case int():
             return encode_integer(reply)
         case None:
