@@ -17,11 +17,25 @@ from quorate.raft.messages import AppendEntries, Forward
 Parts = tuple[bytes, bytes, bytes]
 """An encoding: what comes before the data, the data itself, and what follows it."""
 
+UNCOPIED_BYTES = 64 * 1024
+"""Data of at least this size is not copied. From here on MessagePack has a length of four bytes."""
 _MARK = b"here is the data"
 _ENCODED_MARK = b"\xc4\x10" + _MARK
 """MessagePack for up to 255 bytes: the length in one byte, and the bytes."""
 
 StructT = TypeVar("StructT")
+
+
+def has_large_entry(entries: tuple[Entry, ...]) -> bool:
+    """Whether there is a single entry, with data that should not be copied."""
+    return len(entries) == 1 and len(entries[0].data) >= UNCOPIED_BYTES
+
+
+def is_large_message(message: AppendEntries | Forward) -> bool:
+    """Whether a message is one for `encode_message_parts`."""
+    if isinstance(message, AppendEntries):
+        return has_large_entry(message.entries)
+    return len(message.data) >= UNCOPIED_BYTES
 
 
 def encode_message_parts(message: AppendEntries | Forward) -> Parts:
@@ -40,6 +54,13 @@ def encode_record_parts(record: WriteRecord | StartRecord) -> Parts:
         return _split(encode_record, replace(record, write=write), entry.data)
     (entry,) = record.entries
     return _split(encode_record, replace(record, entries=_marked(entry)), entry.data)
+
+
+def record_size(record: WriteRecord) -> int:
+    """Returns the length of a record's encoding."""
+    if has_large_entry(record.entries):
+        return sum(map(len, encode_record_parts(record)))
+    return len(encode_record(record))
 
 
 def _marked(entry: Entry) -> tuple[Entry]:

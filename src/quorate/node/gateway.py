@@ -200,6 +200,11 @@ class Gateway:
             self._active[connection_id] = connection
         return self._is_congested(connection)
 
+    def missing_bytes(self, connection_id: int) -> int:
+        """Returns how many bytes a client has yet to send of a long argument."""
+        connection = self._connections.get(connection_id)
+        return 0 if connection is None else connection.parser.missing_bytes
+
     def add_request(self, connection_id: int, request: Request, *, size: int, now: int) -> None:
         """Takes in a request of a client in this process, which takes up `size` bytes."""
         connection = self._connections[connection_id]

@@ -36,7 +36,7 @@ ENTRY_HEADER_BYTES = 35
 
 
 LARGE_DATA_BYTES = 1024 * 1024
-"""An entry with more data is encoded without copying the data, and written in a thread."""
+"""An entry with more data is written in a thread."""
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):

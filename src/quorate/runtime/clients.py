@@ -21,7 +21,8 @@ DATA_TIME_US: Final = 20_000
 SLICE_BYTES: Final = 4 * 1024
 """Data is taken in by slices of this size, with a look at the clock after each.
 
-Data left over from earlier turns is taken in one slice per client in turn.
+Data left over from earlier turns is taken in one slice per client in turn. The rest of a long value
+is one slice, since it is only copied.
 """
 REPLY_TIME_US = 20_000
 """How long one turn sends large replies. The rest waits for the next turn."""
@@ -370,8 +371,9 @@ class Clients:
 
     def _take_slice(self, connection: int, data: memoryview, now: int) -> tuple[memoryview, bool]:
         """Takes in one slice; returns the rest, and whether the rest has to wait."""
-        is_congested = self._gateway.client_data(connection, bytes(data[:SLICE_BYTES]), now)
-        return data[SLICE_BYTES:], is_congested
+        size = max(SLICE_BYTES, self._gateway.missing_bytes(connection))
+        is_congested = self._gateway.client_data(connection, data[:size].tobytes(), now)
+        return data[size:], is_congested
 
     # ------------------------------------------------------------------ slow and paused clients
 

@@ -11,6 +11,7 @@ not change it. So a snapshot always lowers it, and it can be held below a bound.
 
 from bisect import bisect_left, bisect_right
 
+from quorate.codec.large import record_size
 from quorate.codec.log import SegmentHeader, StartRecord, WriteRecord, encode_record
 from quorate.raft.configuration import NodeId
 from quorate.raft.snapshot import LogStart
@@ -89,7 +90,7 @@ class LiveLog:
         if isinstance(record, StartRecord):
             self._move_start(record)
             record = record.write
-            encoded_size = len(encode_record(record))
+            encoded_size = record_size(record)
         if record.term != self.term or record.voted_for != self.voted_for:
             self.term = record.term
             self.voted_for = record.voted_for
@@ -110,7 +111,7 @@ class LiveLog:
             self._ends.append(end + _FRAMING_SIZE + encoded_size - self._empty_record_size)
             return
         for entry in entries:
-            end += HEADER_SIZE + len(encode_record(WriteRecord(0, None, (entry,))))
+            end += HEADER_SIZE + record_size(WriteRecord(0, None, (entry,)))
             self._ends.append(end)
 
     @property

@@ -10,7 +10,7 @@ A write may move the beginning of the log. Once it is synced, segments without a
 removed, because the header of each later segment repeats the rest of their contents.
 """
 
-from quorate.codec.large import encode_record_parts
+from quorate.codec.large import encode_record_parts, has_large_entry
 from quorate.codec.log import SegmentHeader, StartRecord, WriteRecord, encode_record
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart
@@ -103,7 +103,7 @@ class WriteAheadLog:
         assert not self._has_unsynced, "at most one frame is unsynced"
         assert write.term >= self._live.term, "the term never goes back"
         record = self._record_of(write)
-        large = encode_record_parts(record) if write.is_large else None
+        large = encode_record_parts(record) if has_large_entry(write.entries) else None
         contents = encode_record(record) if large is None else b""
         length = len(contents) if large is None else sum(map(len, large))
         self._has_unsynced = True

@@ -19,9 +19,8 @@ from collections.abc import Iterable
 from typing import NoReturn
 
 from quorate.codec.errors import DecodeError
-from quorate.codec.large import encode_message_parts
+from quorate.codec.large import encode_message_parts, is_large_message
 from quorate.codec.peer import decode_message, encode_message
-from quorate.raft.entry import LARGE_DATA_BYTES, Entry
 from quorate.raft.messages import AppendEntries, Forward, PeerMessage
 from quorate.wire.announcement import PIECES
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
@@ -149,12 +148,13 @@ class PeerConnection:
         for message in messages:
             if message.term > self._newest_term:
                 self._enter_term(message.term)
-            match message:
-                case AppendEntries(entries=(Entry(data=data),)) | Forward(data=data) if (
-                    len(data) > LARGE_DATA_BYTES and self._takes_pieces
-                ):
-                    self._large.add(*encode_message_parts(message))
-                    continue
+            if (
+                isinstance(message, (AppendEntries, Forward))
+                and is_large_message(message)
+                and self._takes_pieces
+            ):
+                self._large.add(*encode_message_parts(message))
+                continue
             body = encode_message(message)
             assert len(body) <= self._max_frame_bytes
             may_need_pieces = len(body) > LARGE_MESSAGE_BYTES or self._large.is_busy

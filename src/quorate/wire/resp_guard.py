@@ -29,6 +29,8 @@ class RequestGuard:
         self._limits = limits
         self._scanned = 0  # bytes, from the beginning of the request
         self._arguments_left = 0  # 0 if the header of the request has not been read
+        self.announced_bytes = 0
+        """The least size of the incomplete request, by the headers that have arrived."""
 
     def end_of_small_requests(self, buffer: bytes | bytearray, start: int = 0) -> int:
         """Returns where the complete small requests that begin at `start` end.
@@ -92,6 +94,7 @@ class RequestGuard:
             if end - start > self._limits.max_request_bytes:
                 raise TooLargeError("Protocol error: too big request", start)
             if not position < end <= len(buffer):
+                self.announced_bytes = end - start
                 return start
             if buffer[end - 2 : end] != b"\r\n":
                 raise ProtocolError("Protocol error: expected CRLF after a bulk string")
@@ -99,7 +102,7 @@ class RequestGuard:
             left -= count
             self._scanned = end - start
             self._arguments_left = left
-        self._scanned = 0
+        self._scanned = self.announced_bytes = 0
         return position
 
     def _end_of_bulks(self, buffer: bytes | bytearray, position: int, left: int) -> tuple[int, int]:

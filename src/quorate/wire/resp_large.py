@@ -49,7 +49,12 @@ class LargeRequest:
     @property
     def kept_bytes(self) -> int:
         """How many bytes of arguments are kept."""
-        return 0 if self._is_refused else self._announced_bytes - max(self._missing_bytes, 0)
+        return 0 if self._is_refused else self._announced_bytes - self.missing_bytes
+
+    @property
+    def missing_bytes(self) -> int:
+        """How many bytes of the present argument have not arrived."""
+        return max(self._missing_bytes, 0)
 
     def take_refusal(self) -> str | None:
         """Returns once why the request is refused; None if it is not."""

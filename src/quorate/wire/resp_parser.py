@@ -67,6 +67,13 @@ class RequestParser:
         kept_bytes = len(self._incomplete)
         return kept_bytes if self._large is None else kept_bytes + self._large.kept_bytes
 
+    @property
+    def missing_bytes(self) -> int:
+        """How many of the next bytes belong to one argument, so that they are only copied."""
+        if self._large is not None:
+            return self._large.missing_bytes
+        return max(0, self._guard.announced_bytes - len(self._incomplete))
+
     def receive(self, data: bytes) -> list[list[bytes]]:
         """Takes in bytes and returns the requests that they complete.
 
