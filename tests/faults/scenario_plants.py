@@ -150,7 +150,7 @@ def missing_space_ignored(patches):
     for name in ("write_at", "preallocate"):
         operation = getattr(MemoryFile, name)
 
-        def careless(self, *arguments, operation=operation):
+        def careless(self, *arguments, operation=operation, **_options):
             with contextlib.suppress(DiskFullError):
                 operation(self, *arguments)
 

@@ -82,9 +82,9 @@ class _WatchedFile:
     def truncate(self, size):
         self._file.truncate(size)
 
-    def preallocate(self, size):
+    def preallocate(self, size, **options):
         self._disk.before_preallocate()
-        self._file.preallocate(size)
+        self._file.preallocate(size, **options)
 
     def sync(self):
         self._disk.before_sync()

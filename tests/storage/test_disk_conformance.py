@@ -153,10 +153,11 @@ def test_truncate(disk):
     file.close()
 
 
-def test_preallocate_appends_zeros(disk):
+@pytest.mark.parametrize("is_lazy", [False, True])
+def test_preallocate_appends_zeros(disk, is_lazy):
     file = disk.create("a")
     file.write_at(0, b"abc")
-    file.preallocate(3_000_000)
+    file.preallocate(3_000_000, is_lazy=is_lazy)
     file.sync()
     assert file.size == 3_000_000
     assert file.read_all() == b"abc" + bytes(2_999_997)

@@ -17,6 +17,7 @@ from quorate.storage.errors import (
 from quorate.storage.recovery import LogContents
 from quorate.storage.segments import (
     SPARE,
+    Segment,
     segment_name,
     segment_numbers,
     segment_size_for,
@@ -418,3 +419,12 @@ def test_existing_log_is_not_replaced():
     with pytest.raises(IdentityError, match="holds the log of a node"):
         WriteAheadLog.create(disk)
     assert reopen(disk)[1] == LogContents(1, NodeId(1), BEGINNING)
+
+
+@pytest.mark.parametrize(("size", "is_large"), [(1_000, False), (400_000, True)])
+def test_the_mean_size_of_frames_decides_on_zeros(size, is_large):
+    segment = Segment(1, MemoryDisk().create("segment"), end=1_000_000)
+    assert not segment.has_large_frames, "frames before a restart do not count"
+    for sequence, length in enumerate((10, size, size, 400_000)):
+        segment.append(bytes(length), sequence)
+    assert segment.has_large_frames == is_large

@@ -35,19 +35,22 @@ if sys.platform == "darwin":
 
     _sync_data = _sync
 
-    def _allocate(descriptor: int, offset: int, length: int) -> None:
+    def _allocate(descriptor: int, offset: int, length: int) -> bool:  # noqa: ARG001 - as below
         """Does nothing: the zeros that are written take the space."""
+        return False
 else:
     _sync = os.fsync
     _sync_data = os.fdatasync
 
-    def _allocate(descriptor: int, offset: int, length: int) -> None:
-        """Takes the space at once, in one piece if possible."""
+    def _allocate(descriptor: int, offset: int, length: int) -> bool:
+        """Takes the space at once, in one piece if possible; returns whether it could."""
         try:
             os.posix_fallocate(descriptor, offset, length)
         except OSError as error:
             if error.errno not in _CANNOT_ALLOCATE:
                 raise
+            return False
+        return True
 
 
 class DirectoryFile:
@@ -91,12 +94,14 @@ class DirectoryFile:
             os.ftruncate(self._descriptor, size)
         self._is_truncated = True
 
-    def preallocate(self, size: int) -> None:
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
         offset = self.size
         if offset >= size:
             return
         with _translated(self._path, "preallocate"):
-            _allocate(self._descriptor, offset, size - offset)
+            is_allocated = _allocate(self._descriptor, offset, size - offset)
+        if is_allocated and is_lazy:
+            return
         # The first write to an allocated block changes the file's metadata, which preallocation is
         # meant to save. So zeros are written now.
         while offset < size:

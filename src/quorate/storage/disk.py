@@ -45,8 +45,12 @@ class File(Protocol):
         """Cuts the file down to `size` bytes, which is at most its present size."""
         ...
 
-    def preallocate(self, size: int) -> None:
-        """Fills the file up to `size` bytes with zeros, for which the disk allocates space."""
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
+        """Fills the file up to `size` bytes with zeros, for which the disk allocates space.
+
+        With `is_lazy` the zeros need not be written. Then the sync after the first write to a block
+        takes longer.
+        """
         ...
 
     def sync(self) -> None:

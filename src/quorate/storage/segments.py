@@ -23,6 +23,9 @@ DEFAULT_SEGMENT_SIZE = 16 * 1024 * 1024
 """Bytes of a segment. A larger frame gets one of its own, which grows with it."""
 MIN_SEGMENT_SIZE = 1024 * 1024
 """The smallest size of a segment, however short the log is kept: each costs several syncs."""
+LARGE_FRAME_BYTES = 256 * 1024
+"""For frames of this mean size, writing zeros first costs more than it saves in their syncs."""
+
 SPARE = "wal.spare"
 FRESH = "wal.fresh"
 
@@ -55,15 +58,15 @@ def remove_unfinished(disk: Disk) -> None:
         disk.remove(name)
 
 
-def preallocate(disk: Disk, name: str, size: int) -> File:
-    """Makes a blank segment of `size` bytes under an unfinished name.
+def preallocate(disk: Disk, name: str, size: int, *, is_lazy: bool = False) -> File:
+    """Makes a blank segment of `size` bytes under an unfinished name; see `File.preallocate`.
 
     Raises:
         DiskFullError: there is no space; the file is removed again.
     """
     file = disk.create(name)
     try:
-        file.preallocate(size)
+        file.preallocate(size, is_lazy=is_lazy)
         file.sync()  # some file systems report only here that there is no space
     except DiskFullError:
         file.close()
@@ -86,6 +89,13 @@ class Segment:
         self._file = file
         self._end = end
         self._capacity = file.size
+        self._opened_at = end
+        self._frames = 0  # since then
+
+    @property
+    def has_large_frames(self) -> bool:
+        """Whether the next segment should be preallocated without writing its zeros."""
+        return self._end - self._opened_at > self._frames * LARGE_FRAME_BYTES
 
     @property
     def is_half_full(self) -> bool:
@@ -102,6 +112,7 @@ class Segment:
         frame = encode_frame(contents, sequence=sequence, offset=offset)
         self._file.write_at(offset, frame)
         self._end = offset + len(frame)
+        self._frames += 1
 
     def append_large(self, contents: Parts, sequence: int) -> None:
         """Writes one frame with contents in parts, a large one in the middle."""
@@ -110,6 +121,7 @@ class Segment:
             self._file.write_at(offset, part)
             offset += len(part)
         self._end = offset
+        self._frames += 1
 
     def sync(self) -> None:
         """Makes the appended frames durable."""

@@ -148,7 +148,9 @@ class WriteAheadLog:
         self._raise_failure()
         if self._spare is None:
             try:
-                self._spare = preallocate(self._disk, SPARE, self._segment_size)
+                self._spare = preallocate(
+                    self._disk, SPARE, self._segment_size, is_lazy=self._active.has_large_frames
+                )
             except DiskFullError as full:
                 return full
             except StorageError as error:
@@ -211,7 +213,8 @@ class WriteAheadLog:
         if spare is not None and spare.size >= size:
             name, file = SPARE, spare
         else:
-            name, file = FRESH, preallocate(self._disk, FRESH, size)
+            is_lazy = self._active.has_large_frames
+            name, file = FRESH, preallocate(self._disk, FRESH, size, is_lazy=is_lazy)
         number = self._active.number + 1
         segment = begin_segment(
             self._disk, name, file, number=number, header=header, sequence=self._sequence

@@ -167,7 +167,7 @@ class MemoryFile:
         self._inode.remember(size, self.size)
         del self._inode.data[size:]
 
-    def preallocate(self, size: int) -> None:
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:  # noqa: ARG002 - of `File`
         self._operate()
         growth = max(0, size - self.size)
         granted = self._device.grantable(growth)

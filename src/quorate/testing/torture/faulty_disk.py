@@ -178,11 +178,11 @@ class FaultyFile:
             self._unsynced.flush(self._file)
             self._file.truncate(size)
 
-    def preallocate(self, size: int) -> None:
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
         if self._control.faults.free_space is not FreeSpace.NORMAL and size > self.size:
             self._control.record_failure()
             raise DiskFullError(self._location, "preallocate")
-        self._file.preallocate(size)
+        self._file.preallocate(size, is_lazy=is_lazy)
 
     def sync(self) -> None:
         _inject_sync_faults(self._control, self._location)

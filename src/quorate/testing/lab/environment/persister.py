@@ -143,7 +143,7 @@ class PersisterFile:
         assert size <= len(self._data)
         del self._data[size:]
 
-    def preallocate(self, size: int) -> None:
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:  # noqa: ARG002 - of `File`
         self._data.extend(bytes(max(0, size - len(self._data))))
 
     def sync(self) -> None:
