@@ -77,7 +77,7 @@ soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples 
 fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minute for each target
 	QUORATE_COMPILE=0 $(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
-bench: $(COMPILED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in less than half an hour
+bench: $(COMPILED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in ten minutes
 	$(RUN) benchmarks.comparison
 
 docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/

@@ -12,11 +12,14 @@ import sys
 import tomllib
 import zlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 
 PACKAGE = Path("src/quorate")
+MAX_COMPILERS = 8
 MYPY_OPTIONS = (
     "--follow-imports=silent",  # other modules, and other versions of libraries, stop no build
     "--no-warn-unused-ignores",
@@ -61,6 +64,7 @@ def extensions(sources: list[Path]) -> list[Extension]:
                 ],
                 opt_level="2",
                 debug_level="0",
+                multi_file=True,
                 group_name="quorate.core",
                 target_dir="build/mypyc",
             )
@@ -68,15 +72,31 @@ def extensions(sources: list[Path]) -> list[Extension]:
             sys.stderr.write(output.getvalue())
     if "warning:" in output.getvalue():
         sys.exit("the compiled code would differ from its source: change the lines named above")
-    for module in modules:  # functions that are not exported are called without a look-up
+    for module in modules:
+        module.include_dirs.append("build/mypyc/quorate")  # mypyc omits it for a dotted group name
+        # Functions that are not exported are called without a look-up.
         module.extra_compile_args = [*module.extra_compile_args, "-fvisibility=hidden"]
     return modules
+
+
+class ParallelBuild(build_ext):
+    """Compiles the files of one library on all processors; setuptools would use one."""
+
+    def build_extensions(self) -> None:
+        compile_in_order = self.compiler.compile
+
+        def compile_together(sources: list[str], **options: object) -> list[str]:
+            with ThreadPoolExecutor(min(os.cpu_count() or 1, MAX_COMPILERS)) as pool:
+                return [*pool.map(lambda source: compile_in_order([source], **options)[0], sources)]
+
+        self.compiler.compile = compile_together
+        super().build_extensions()
 
 
 if os.environ.get("QUORATE_COMPILE") == "1":
     sources = compiled_sources()
     checksums = {str(each.relative_to(PACKAGE)): zlib.crc32(each.read_bytes()) for each in sources}
-    setup(ext_modules=extensions(sources), options={"build_ext": {"parallel": os.cpu_count()}})
+    setup(ext_modules=extensions(sources), cmdclass={"build_ext": ParallelBuild})
     if "--inplace" in sys.argv:
         (PACKAGE / "compiled.json").write_text(json.dumps(checksums))  # for `quorate.compilation`
 else:
