@@ -5,9 +5,12 @@
 py-spy samples the leader's stack under load (`make bench` installs it). Each sample belongs to the
 first stage of `STAGES` that has a function in the stack. Waiting for the disk counts, idle time
 does not. The remaining time is that of the event loop, which polls and reads from sockets.
+
+The nodes run interpreted, because py-spy does not see compiled functions; `perf record` does.
 """
 
 import argparse
+import os
 import signal
 import subprocess
 import sys
@@ -36,9 +39,9 @@ STAGES = {
     "frame log records": "LogWriter.write",
     "receive from followers": "PeerProtocol.data_received",
     "apply": "ReplicatedState.apply",
-    "answer reads": "Gateway._answer_reads",
-    "collect replies": "Gateway.take_ready",
-    "send replies": "Clients.send",
+    "answer reads": "Gateway._answer_read",
+    "collect replies": "Gateway.advance",
+    "send replies": "Clients.carry_out",
     "rest of Raft": "Raft.",
     "rest of the turn": "Driver.",
 }
@@ -100,6 +103,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if not _PY_SPY.exists():
         sys.exit("py-spy is not installed: `make build/peers-venv/.installed` installs it")
+    os.environ["QUORATE_COMPILE"] = "0"
     with Quorate(Path("build/run/budget")) as system:
         fill(system)
         for name in arguments.only:

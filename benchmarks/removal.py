@@ -61,7 +61,7 @@ class Benchmark:
         groups = [range(first, first + GROUP) for first in range(0, self._keys, GROUP)]
         sample = groups[: len(groups) // 10]
         a_tenth_s = await self._send(b"".join(self._expiring(each, 2**50)) for each in sample)
-        due_ms = wall_clock_ms() + round(12_000 * a_tenth_s) + 5000
+        due_ms = wall_clock_ms() + round(12_000 * a_tenth_s) + 10_000
         await self._send(b"".join(self._expiring(each, due_ms)) for each in groups)
         assert wall_clock_ms() < due_ms - 1000, "the keys have to expire after the last was written"
         await asyncio.sleep((due_ms - wall_clock_ms()) / 1000 - 1)
@@ -73,14 +73,23 @@ class Benchmark:
                 encode_command("MSET", *pairs(n + times * self._keys for n in each))
                 for each in groups
             )
+        await self._wait_for_snapshots()
         async with self._measured(f"FLUSHALL of {3 * self._keys:,} keys"):
             await self._send([encode_command("FLUSHALL")])
 
         async with self._measured(f"{self._keys:,} fields are written"):
             await self._send(encode_command("HSET", "hash", *pairs(each)) for each in groups)
+        await self._wait_for_snapshots()
         async with self._measured("they are removed"):
             await self._send([encode_command("DEL", "hash")])
         self._load.close()
+
+    async def _wait_for_snapshots(self) -> None:
+        """Waits for the snapshots that the filling has caused; `snapshot` measures their cost."""
+        for _ in range(2):  # the log that grew during one may cause another
+            await asyncio.sleep(1)
+            while any(s is None or s.snapshot_taking for s in await self._cluster.statuses()):  # noqa: ASYNC110 - other processes
+                await asyncio.sleep(0.2)
 
     def _expiring(self, numbers: Iterable[int], date_ms: int) -> list[bytes]:
         return [encode_command("SET", b"%d" % n, VALUE, "PXAT", b"%d" % date_ms) for n in numbers]

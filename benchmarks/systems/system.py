@@ -94,7 +94,7 @@ class System(ABC):
     @property
     def cpu_s(self) -> float:
         """The processor time of all its processes so far."""
-        return sum(map(_cpu_s, self.pids))
+        return sum(map(process_cpu_s, self.pids))
 
     def _run(self, command: Sequence[str], *, server: str) -> None:
         """Starts a process in a directory of its own, with its output in the file `log`."""
@@ -151,7 +151,7 @@ def reply_contains(address: str, request: bytes, text: bytes) -> bool:
         return False
 
 
-def _cpu_s(pid: int) -> float:
+def process_cpu_s(pid: int) -> float:
     # `/proc` counts in steps of 10 ms, which is too coarse for short turns.
     clock = ctypes.c_int()
     if _LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)) != 0:
