@@ -41,17 +41,22 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     changes: Changes | None = None
 
 
+_NO_CHANGES = Changes()
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Section)
 
 
 def snapshot(keyspace: Keyspace) -> Iterator[bytes]:
     """Returns the state as of now, in sections."""
-    walks = [(database.walk(), database.changes.copy()) for database in keyspace.databases]
+    walks = [
+        (number, database.walk(), database.changes.copy())
+        for number, database in enumerate(keyspace.databases)
+        if number == 0 or not database.is_unused or database.changes != _NO_CHANGES
+    ]
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
 
     def sections() -> Iterator[bytes]:
-        for database, (walk, changes) in enumerate(walks):
+        for database, walk, changes in walks:
             items: list[object] = []
             size = 0
             for item, item_bytes in _parts(walk):
