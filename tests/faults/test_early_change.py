@@ -20,6 +20,8 @@ from quorate.raft.entry import Entry
 from quorate.raft.messages import AppendEntries
 from quorate.raft.settings import Settings
 
+pytestmark = pytest.mark.interpreted
+
 PRODUCTION = Settings()
 TIMEOUT = PRODUCTION.election_timeout_us
 HEARTBEAT = PRODUCTION.heartbeat_interval_us

@@ -22,6 +22,8 @@ from tests.scenarios import (
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
+pytestmark = pytest.mark.interpreted
+
 FIGURE_2 = Settings(pre_vote=False, check_quorum=False)
 """Raft as in Figure 2 of the paper, which has the problems of the first scenarios."""
 

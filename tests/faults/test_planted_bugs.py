@@ -13,6 +13,8 @@ from tests.simulation.test_snapshot_cycle import (
 
 from quorate.testing.simulator.errors import InvariantError
 
+pytestmark = pytest.mark.interpreted
+
 QUICK = {
     "simulation/conflict_answered_with_success",
     "simulation/old_terms_committed_by_counting",
