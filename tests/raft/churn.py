@@ -28,7 +28,7 @@ from quorate.raft.messages import (
 STEPS = 4000
 CHANGES = ["add", "add", "add", "add", "remove", "remove", "promote", "transfer"]
 
-KINDS = {kind: SETTINGS[kind] for kind in ("no_op_off", "production")}
+KINDS = {kind: SETTINGS[kind] for kind in ("no_op_off", "production", "spares")}
 """Plain Figure 2 is not among them: "removed servers [...] can disrupt the cluster" there (§4.2.3),
 and it need not make progress."""
 

@@ -32,7 +32,8 @@ def draw_network_faults(rng: random.Random) -> NetworkFaults:
 def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSettings:
     """Draws the settings that all servers of a run share."""
     factor = options.timeout_factor
-    # From a generator of its own, so that this draw does not change the others.
+    # From generators of their own, so that these draws do not change the others.
+    spare_delay_us = random.Random(f"spares of {options.seed}").choice((0, 0, 2_000, 10_000))
     sending_factor = random.Random(f"sending factor of {options.seed}").choice((1, 1, 3, 8))
     # Few sessions that are protected for long could keep a Clerk waiting beyond `HEALING_US`.
     client_sessions, protected_ms = rng.choice(((2, 200), (10_000, 60_000)))
@@ -42,6 +43,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         heartbeat_interval_us=factor * rng.choice((15_000, 30_000, 50_000)),
         append_timeout_us=factor * rng.choice((20_000, 60_000, 150_000)),
         forward_timeout_us=rng.choice((200_000, 1_000_000)),
+        spare_delay_us=spare_delay_us,
         max_appends_in_flight=rng.choice((1, 4, 8)),
         max_append_bytes=rng.choice((1, 256, 1024 * 1024)),
         max_write_bytes=rng.choice((1, 512, 8 * 1024 * 1024)),

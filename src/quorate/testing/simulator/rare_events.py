@@ -26,6 +26,7 @@ from quorate.raft.progress import Progress
 from quorate.raft.reads import ReadRounds
 from quorate.raft.remote import RemoteCalls
 from quorate.raft.snapshot_transfer import SnapshotTransfer
+from quorate.raft.spares import Spares
 from quorate.raft.votes import Votes
 from quorate.replica.replica import Replica
 from quorate.replica.sessions import SessionTable
@@ -134,6 +135,10 @@ RARE_EVENTS = (
         Progress,
         "expire",
         lambda progress, now: (progress.earliest_expiry() or now + 1) <= now,
+    ),
+    RareEvent("spare followers get entries at once again", Spares, "pause"),
+    RareEvent(
+        "a follower stands in place of a spare", Raft, "_should_stand_in_place_of", after=bool
     ),
     # Members
     RareEvent(

@@ -19,7 +19,7 @@ from quorate.node.status import NodeInfo
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import Forward, PeerMessage
 from quorate.raft.ready import LogWrite
-from quorate.raft.settings import Settings
+from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.ready import ReplicaReady
 from quorate.replica.settings import NEVER, SessionLimits, SnapshotSettings
 from quorate.storage.snapshots import read_chunk, write_chunk
@@ -32,6 +32,7 @@ from quorate.testing.simulator.tasks import Future, Tasks
 
 PLAIN_CLIENT_SETTINGS = Settings(
     election_timeout_us=250_000,
+    spare_delay_us=SPARE_DELAY_US,
     max_appends_in_flight=1,
     append_timeout_us=100_000,
     forward_timeout_us=300_000,
