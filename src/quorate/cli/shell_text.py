@@ -13,11 +13,12 @@ _ESCAPED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\b": r"\b", "\a": r"\a"}
 _QUOTED = _ESCAPED | {'"': r"\"", "\\": r"\\"}
 _MEANINGS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
-# As `sdssplitargs` of Redis: quotes may begin in the middle of a word, and end it.
+# As `sdssplitargs` of Redis: quotes may begin in the middle of a word, and end it. No repeat is
+# possessive: those match wrongly before Python 3.11.5.
 _word = re.compile(
     rb"""
-    (?P<plain>[^\s"']*+)
-    (?: "(?P<double>(?:\\.|[^"\\])*+)" | '(?P<single>(?:\\'|[^'])*+)' )?+
+    (?P<plain>[^\s"']*)
+    (?: "(?P<double>(?:\\.|[^"\\])*)" | '(?P<single>(?:\\'|\\(?!')|[^'\\])*)' )?
     """,
     re.VERBOSE | re.DOTALL,
 ).match

@@ -37,7 +37,8 @@ def released_python(directory, commit=COMMIT):
             "(`git fetch --unshallow` completes a shallow one)"
         ) from error
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(directory, filter="data")
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
+        files.extractall(directory)
     source = Path(directory) / "src"
     python = ("env", f"PYTHONPATH={source}:{_ROOT}", sys.executable, "-P")
     where = subprocess.check_output(

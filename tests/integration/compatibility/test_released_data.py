@@ -29,7 +29,8 @@ def node(machines):
     """Node 1, the only voter, on a copy of its directory and at new addresses."""
     machine = machines.new(1)
     with tarfile.open(DATA) as archive:
-        archive.extractall(machine.directory, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
+        archive.extractall(machine.directory)
     machine.start()
     machines.wait_until_serving([machine])
     return machine
