@@ -173,19 +173,25 @@ async def test_call_fails_soon_after_server_is_deleted(world):
     assert world.tasks.now - begun <= 110 * MS
 
 
+async def usual_time_us(world, action):
+    """Returns the median of several rounds, since a garbage collection may fall into one."""
+    times = []
+    for _ in range(9):
+        begun = world.tasks.now
+        for _ in range(500):
+            await action()
+        times.append(world.tasks.now - begun)
+    return sorted(times)[4]
+
+
 @pytest.mark.parametrize("world", ["real"], indirect=True)
 @in_world
 async def test_call_takes_few_steps_of_a_task(world):
     # Steps are counted, not seconds, which depend on the machine.
     start_server(world)
     end = new_end(world)
-    begun = world.tasks.now
-    for _ in range(2_000):
-        await end.call("Junk.Handler1", b"x")
-    calls_us = world.tasks.now - begun
-    for _ in range(2_000):
-        await world.sleep(0)
-    assert calls_us / (world.tasks.now - begun - calls_us) < 30
+    calls_us = await usual_time_us(world, lambda: end.call("Junk.Handler1", b"x"))
+    assert calls_us / await usual_time_us(world, lambda: world.sleep(0)) < 30
 
 
 # --------------------------------------------------------------------- losses and delays
