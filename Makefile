@@ -17,6 +17,10 @@ COMPILED := src/quorate/compiled.json
 
 .PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines lint check format coverage soak fuzz bench docs clean
 
+# These run the source even after `make compile`, because some of them replace parts of it.
+# `make test QUORATE_COMPILE=1` runs the others on the compiled core.
+test test-long soak coverage fuzz: export QUORATE_COMPILE ?= 0
+
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
 
@@ -67,7 +71,7 @@ format: $(INSTALLED)  ## let ruff repair what it can
 	$(RUN) ruff format
 
 coverage: $(INSTALLED)  ## branches of the core that no test takes
-	QUORATE_COMPILE=0 $(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
+	$(RUN) coverage run -m pytest -q tests/raft tests/kv tests/replica tests/storage
 	$(RUN) coverage report --show-missing --skip-covered
 
 soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples for the others
@@ -75,7 +79,7 @@ soak: $(INSTALLED)  ## the tests that take minutes each, and many more examples 
 	$(RUN) pytest -n logical --processor-seconds 1800 --hypothesis-profile=night -m "not processes and not machines and not soak"
 
 fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minute for each target
-	QUORATE_COMPILE=0 $(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
+	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
 bench: $(COMPILED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in ten minutes
 	$(RUN) benchmarks.comparison

@@ -3,6 +3,7 @@
 import re
 import shlex
 
+import pytest
 from click.testing import CliRunner
 from tests.faults import raft_plants
 
@@ -13,6 +14,7 @@ def run_swarm(*arguments):
     return CliRunner().invoke(swarm, [str(argument) for argument in arguments])
 
 
+@pytest.mark.interpreted
 def test_summary_of_several_runs():
     result = run_swarm("--seeds", 3, "--first-seed", 5, "--seconds", 2)
     assert result.exit_code == 0, result.output
@@ -37,6 +39,7 @@ def test_unwritable_page_is_an_error(tmp_path):
     assert "cannot write the page" in str(result.exception)
 
 
+@pytest.mark.interpreted
 def test_failed_run_is_reduced_and_replayed(monkeypatch):
     raft_plants.vote_not_persisted(monkeypatch)
     result = run_swarm("--first-seed", 7, "--seconds", 20, "--tempo", 2)

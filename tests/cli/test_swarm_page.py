@@ -409,6 +409,7 @@ def test_texts_are_not_html(shown):
     assert evil in browser.text("#headline")
 
 
+@pytest.mark.interpreted
 def test_failed_run_is_shown(shown):
     recorder = Recorder()
     with pytest.MonkeyPatch.context() as patches:

@@ -81,6 +81,7 @@ def test_node_recovers_from_full_disk(victim_leads):
 
 
 @pytest.mark.parametrize("victim_leads", [False, True])
+@pytest.mark.interpreted
 def test_disk_freed_in_time_stops_no_node(victim_leads):
     """There is no space for the next segment, but again before that segment is needed."""
     load = Load(victim_leads=victim_leads)

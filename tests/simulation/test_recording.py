@@ -111,6 +111,7 @@ def failing(plant, error):
     pytest.fail("no run has failed")
 
 
+@pytest.mark.interpreted
 def test_failure_names_its_server():
     recording = failing(raft_plants.vote_not_persisted, InvariantError)
     failure = recording.failure
@@ -139,6 +140,7 @@ def test_failure_without_name_is_attributed():
     assert failure.at == arrived.ended
 
 
+@pytest.mark.interpreted
 def test_contradictory_calls_are_marked():
     recording = failing(replica_plants.duplicates_not_detected, HistoryError)
     failure = recording.failure

@@ -98,8 +98,7 @@ def test_no_fault_continues_after_healing(seed, monkeypatch):
 
 
 # ---------------------------------------------------------------------- what is counted
-
-
+@pytest.mark.interpreted
 def test_rare_events_are_counted_in_a_run():
     functions = [getattr(event.owner, event.function) for event in RARE_EVENTS]
     result = simulate(OPTIONS)
@@ -129,6 +128,7 @@ def lost_votes(monkeypatch):
 
 
 @pytest.mark.usefixtures("lost_votes")
+@pytest.mark.interpreted
 def test_failure_is_described():
     failure = simulate(OPTIONS).failure
     assert failure.kind == "InvariantError"
@@ -139,6 +139,7 @@ def test_failure_is_described():
 
 
 @pytest.mark.usefixtures("lost_votes")
+@pytest.mark.interpreted
 def test_failed_run_is_reduced():
     failed = simulate(changed(seconds=20))
     smallest = shrink(failed)
@@ -148,6 +149,7 @@ def test_failed_run_is_reduced():
     assert simulate(smallest.options).failure == smallest.failure
 
 
+@pytest.mark.interpreted
 def test_any_exception_is_a_failure(monkeypatch):
     def broken(*_arguments):
         raise ZeroDivisionError("as in a bug")
@@ -157,6 +159,7 @@ def test_any_exception_is_a_failure(monkeypatch):
     assert (failure.kind, failure.text) == ("ZeroDivisionError", "as in a bug")
 
 
+@pytest.mark.interpreted
 def test_memory_leak_is_a_failure(monkeypatch):
     leaked = []
     receive = Gateway.client_data
@@ -170,6 +173,7 @@ def test_memory_leak_is_a_failure(monkeypatch):
     assert "is idle, has" in simulate(changed(seconds=10)).failure.text
 
 
+@pytest.mark.interpreted
 def test_objects_of_a_node_are_counted():
     world = World(OPTIONS)
     world.run()
