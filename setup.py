@@ -93,7 +93,7 @@ class ParallelBuild(build_ext):
         super().build_extensions()
 
 
-if os.environ.get("QUORATE_COMPILE") == "1":
+if os.environ.get("QUORATE_COMPILE") == "1" and {"build_ext", "bdist_wheel"} & set(sys.argv):
     sources = compiled_sources()
     checksums = {str(each.relative_to(PACKAGE)): zlib.crc32(each.read_bytes()) for each in sources}
     setup(ext_modules=extensions(sources), cmdclass={"build_ext": ParallelBuild})

@@ -44,11 +44,20 @@ def build_wheel(
     config_settings: ConfigSettings = None,
     metadata_directory: str | None = None,  # noqa: ARG001 - PEP 517
 ) -> str:
-    """Builds a wheel, and returns its name."""
+    """Builds a wheel, and returns its name. A failing compiler matters only if it was asked for."""
+    for earlier in Path("build").glob("lib*"):  # setuptools would pack all that it finds there
+        shutil.rmtree(earlier)
     if _should_compile():
+        is_required = os.environ.get("QUORATE_COMPILE") == "1"
         os.environ["QUORATE_COMPILE"] = "1"
-    else:
-        sys.stderr.write("Quorate is not compiled, and will be slower: see docs/performance.md\n")
+        try:
+            return str(build_meta.build_wheel(wheel_directory, config_settings))
+        except SystemExit as failure:
+            if is_required:
+                raise
+            sys.stderr.write(f"{failure}\n")
+            os.environ["QUORATE_COMPILE"] = "0"
+    sys.stderr.write("Quorate is not compiled, and will be slower: see docs/performance.md\n")
     return str(build_meta.build_wheel(wheel_directory, config_settings))
 
 

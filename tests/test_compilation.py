@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -93,7 +94,9 @@ def test_code_that_would_change_its_meaning_is_not_compiled(tmp_path, source, er
     assert error in ended.stderr
 
 
-@pytest.mark.parametrize("variables", [{"QUORATE_COMPILE": "0"}, {"CC": "no-such-compiler"}])
+@pytest.mark.parametrize(
+    "variables", [{"QUORATE_COMPILE": "0"}, {"QUORATE_COMPILE": "", "CC": "no-such-compiler"}]
+)
 def test_a_wheel_needs_no_compiler(variables):
     program = "import quorate_build; print(quorate_build.get_requires_for_build_wheel())"
     assert output(program, PYTHONPATH=str(ROOT / "src"), **variables) == "[]\n"
@@ -102,3 +105,17 @@ def test_a_wheel_needs_no_compiler(variables):
 def test_wheels_are_built_by_the_compiler_that_is_tested():
     compiler = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["quorate"]["compiler"]
     assert compiler in (ROOT / "constraints.txt").read_text().splitlines()
+
+
+@pytest.mark.compiled
+def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
+    ignored = shutil.ignore_patterns(".*", "build", "tests", "*.egg-info", "__pycache__")
+    checkout = shutil.copytree(ROOT, tmp_path / "checkout", ignore=ignored)
+    build = "import runpy, sys; runpy.run_path('src/quorate_build.py')[sys.argv[1]](sys.argv[2])"
+    output(build, "build_sdist", tmp_path, cwd=checkout)
+    subprocess.run(["tar", "-xf", *tmp_path.glob("*.tar.gz")], cwd=tmp_path, check=True)
+    (unpacked,) = tmp_path.glob("quorate-*/")
+    output(build, "build_wheel", tmp_path, cwd=unpacked, CC="false", QUORATE_COMPILE="")
+    with zipfile.ZipFile(*tmp_path.glob("*-none-any.whl")) as wheel:
+        assert "quorate/raft/core.py" in wheel.namelist()
+        assert not [name for name in wheel.namelist() if name.endswith((".so", "compiled.json"))]
