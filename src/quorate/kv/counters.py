@@ -9,6 +9,7 @@ from quorate.kv.strings import string_in
 from quorate.kv.syntax import MAX_INTEGER, parse_integer
 
 COUNTERS = Family("string", "Numbers in strings")
+_DECIMAL = b"%d"  # with a literal format, mypyc never frees a number of 63 bits
 
 
 def _add(call: Call, key: bytes, increment: int) -> int:
@@ -17,7 +18,7 @@ def _add(call: Call, key: bytes, increment: int) -> int:
     total = (0 if old is None else parse_integer(bytes(old))) + increment
     if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
         raise CommandError("increment or decrement would overflow")
-    database.set(key, b"%d" % total, None if old is None else database.deadline(key))
+    database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
     return total
 
 

@@ -14,6 +14,7 @@ RespVersion: TypeAlias = Literal[2, 3]
 
 OK: Final = b"+OK\r\n"
 
+_INTEGER = b":%d\r\n"  # with a literal format, mypyc never frees a number of 63 bits
 _NULL = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY = {2: b"*-1\r\n", 3: b"_\r\n"}
 _one_line = str.maketrans("\r\n", "  ")  # as Redis does with what it quotes in an error
@@ -26,7 +27,7 @@ def encode_null(version: RespVersion) -> bytes:
 
 def encode_integer(number: int) -> bytes:
     """Encodes an integer of at most 64 bits."""
-    return b":%d\r\n" % number
+    return _INTEGER % number
 
 
 def encode_bulk(value: bytes) -> bytes:
