@@ -8,6 +8,9 @@ import shutil
 import pytest
 
 from quorate import NotExecutedError, OutcomeUnknownError, ReplicatedMachine
+from quorate.node.limits import NodeLimits
+from quorate.node.settings import NodeSettings
+from quorate.raft import Settings
 from quorate.replica import SimpleMachine
 from quorate.runtime.local_ports import free_ports
 from quorate.storage.errors import OutdatedDataError, StorageError
@@ -178,3 +181,14 @@ async def test_a_query_between_two_commands(alone):
     async with alone:
         calls = [alone.apply(b"1"), alone.query("total"), alone.apply(bytearray(b"2"))]
         assert await asyncio.gather(*calls) == [b"1", 1, b"3"]
+
+
+async def test_settings_may_be_floats(new_node):
+    settings = NodeSettings(
+        raft=Settings(heartbeat_interval_us=50e3, pre_vote=1),
+        limits=NodeLimits(command_timeout_us=60e6, max_connections=float("inf")),
+    )
+    assert type(settings.raft.heartbeat_interval_us) is int
+    async with new_node(1, settings=settings) as one, new_node(2, settings=settings), new_node(3):
+        assert await one.apply(b"1") == b"1"
+        assert await one.query(None) == 1

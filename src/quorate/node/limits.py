@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quorate.raft.settings import convert_numbers
 from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
 
@@ -60,3 +61,6 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     retry_delay_us: int = 20_000
     session_keepalive_us: int = 300_000_000
     debug_sleep_us: int = 0
+
+    def __post_init__(self) -> None:
+        convert_numbers(self)

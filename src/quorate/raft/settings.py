@@ -1,5 +1,7 @@
 """The settings of Raft: timeouts, options of the algorithm, and limits."""
 
+import sys
+
 import msgspec
 
 SLOWEST_DISK_BYTES_PER_US = 4
@@ -14,6 +16,14 @@ LEAST_HANDLING_BYTES_PER_US = 64
 
 SPARE_DELAY_US = 10_000
 """The `spare_delay_us` of a server: longer than a commit takes under load, on a local network."""
+
+
+def convert_numbers(settings: msgspec.Struct) -> None:
+    """Gives numbers such as `5e6` the type of their field; the compiled core accepts no other."""
+    for name, kind in type(settings).__annotations__.items():
+        value = getattr(settings, name)
+        if kind in {int, bool} and isinstance(value, int | float) and type(value) is not kind:
+            msgspec.structs.force_setattr(settings, name, kind(min(value, sys.maxsize)))
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +83,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return self.max_appends_in_flight * self.max_append_bytes
 
     def __post_init__(self) -> None:
+        convert_numbers(self)
         if not 0 < self.heartbeat_interval_us < self.election_timeout_us:
             raise ValueError(
                 "heartbeat_interval_us must be positive and below election_timeout_us; "

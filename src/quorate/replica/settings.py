@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.raft.configuration import NodeId
+from quorate.raft.settings import convert_numbers
 
 NEVER = -1
 """As `max_raft_state`: take snapshots on request only."""
@@ -38,6 +39,9 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
     client_sessions: int = 10_000
     protected_ms: int = 60_000
     ttl_ms: int = 30 * 60_000
+
+    def __post_init__(self) -> None:
+        convert_numbers(self)
 
 
 class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,6 +102,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, max_raft_state=self.max_raft_state - share)
 
     def __post_init__(self) -> None:
+        convert_numbers(self)
         if self.max_raft_state < NEVER:
             raise ValueError(
                 f"max_raft_state must be -1 (never) or a number of bytes; got {self.max_raft_state}"

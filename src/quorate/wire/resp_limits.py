@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quorate.raft.settings import convert_numbers
 from quorate.wire.resp_patterns import (
     SMALL_BULK_BYTES,
     SMALL_REQUEST_ARGUMENTS,
@@ -31,6 +32,7 @@ class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     max_inline_bytes: int = 64 * 1024
 
     def __post_init__(self) -> None:
+        convert_numbers(self)
         # Small requests are accepted by their pattern alone, so they must be within the limits.
         assert self.max_arguments >= SMALL_REQUEST_ARGUMENTS
         assert self.max_bulk_bytes >= SMALL_BULK_BYTES
@@ -58,6 +60,9 @@ class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     max_argument_bytes: int = 64 * MIB
     max_request_bytes: int = LARGEST_REQUEST_BYTES
     max_skipped_bytes: int = 512 * MIB
+
+    def __post_init__(self) -> None:
+        convert_numbers(self)
 
 
 class RefusedRequest(list[bytes]):
