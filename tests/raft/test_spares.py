@@ -13,6 +13,8 @@ DELAY_US = 5_000
 def serving(size=3):
     cluster = Cluster(size, settings=Settings(spare_delay_us=DELAY_US))
     cluster.elect(1)
+    cluster.propose(1)
+    cluster.deliver()
     return cluster
 
 
@@ -53,9 +55,18 @@ def test_a_spare_gets_the_entries_of_a_period_in_one_request():
     assert (cluster.now - begun, packet.to, len(packet.message.entries)) == (DELAY_US, 3, 2)
 
 
+def test_a_lone_entry_goes_to_all():
+    """Under light load each write waited for the end of its period if one disk was slow."""
+    cluster = serving()
+    cluster.advance(DELAY_US)
+    cluster.propose(1)
+    assert receivers(cluster) == {2, 3}
+
+
 def test_the_slowest_follower_is_spare():
     cluster = serving()
-    cluster.time_out(1)
+    cluster.advance(DELAY_US)
+    cluster.propose(1)
     cluster.deliver(lambda packet: packet.to != 2)
     cluster.advance(1_000)
     cluster.deliver()
@@ -71,6 +82,7 @@ def test_a_silent_follower_delays_one_entry():
     assert cluster[1].raft.commit_index == entry.index
     for _ in range(10):
         cluster.run(PAUSE_US // 2, latency=1)
+        cluster.propose(1)
         entry = cluster.propose(1)
         cluster.deliver()
         assert cluster[1].raft.commit_index == entry.index
@@ -81,11 +93,14 @@ def test_a_slow_disk_of_the_leader_pauses_the_delays():
     cluster[1].slow_disk = True
     cluster.propose(1)
     cluster.run(DELAY_US + 2, latency=1)
+    cluster.propose(1)
     entry = cluster.propose(1)
     cluster.deliver()
     assert cluster[1].raft.commit_index == entry.index
     cluster[1].complete_writes()
     cluster.run(PAUSE_US + 10, latency=1)
+    cluster.propose(1)
+    cluster.deliver()
     cluster.propose(1)
     assert len(receivers(cluster)) == 1
 

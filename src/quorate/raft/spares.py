@@ -3,9 +3,9 @@
 Each request costs a follower a wake-up and a sync, and the leader two system calls. With three
 servers the leader and one follower commit an entry, so the other one can save most of that.
 
-Time is divided into *periods* of `spare_delay_us`. One begins with a new entry, and the slowest
-followers are spare until it ends. Then they get all its entries, as if a slow line had delayed
-them. So safety does not depend on anything here.
+Time is divided into *periods* of `spare_delay_us`. One begins with an entry that closely follows
+another, and the slowest followers are spare until it ends. Then they get all its entries, as if a
+slow line had delayed them. So safety does not depend on anything here.
 
 If the first entry of a period is not committed at its end, a disk or a line is slow, and the spare
 followers might have helped. Then none is spare for `PAUSE_US`.
@@ -35,12 +35,14 @@ class Spares:
         self._delay_us = delay_us
         self._first_index = 0
         self._paused_until = 0
+        self._lone_from = 0  # a later entry would probably be the only one of its period
 
     def begin_period(
         self, index: int, followers: dict[NodeId, Progress], configuration: Configuration, now: int
     ) -> None:
         """Begins a period with a new entry, unless there is one or a follower does not keep up."""
-        if self.until is not None or not self._delay_us or now < self._paused_until:
+        is_lone, self._lone_from = now >= self._lone_from, now + self._delay_us
+        if not self._delay_us or is_lone or self.until is not None or now < self._paused_until:
             return
         voters: list[tuple[int, NodeId]] = []
         for node, progress in followers.items():
