@@ -139,22 +139,33 @@ def time_out(desk, now, term=1):
     return deadline - now
 
 
+def answer_late(desk, now):
+    """Lets a proposal time out, and its answer arrive twice; returns how long the timeout was."""
+    wait = time_out(desk, now)
+    answer = ForwardAnswer(desk.messages()[-1].id, 1, b"late")
+    for _ in range(2):
+        assert desk.calls.forward_answered(answer, now + wait) == []
+    return wait
+
+
+def test_lost_messages_do_not_lengthen_the_timeout(desk):
+    assert [time_out(desk, 100_000 * number) for number in range(5)] == [1000] * 5
+
+
 def test_timeout_doubles_up_to_a_limit(desk):
-    assert time_out(desk, 0) == 1000
-    waits = [time_out(desk, 100_000 * number) for number in range(1, 11)]
+    waits = [answer_late(desk, 100_000 * number) for number in range(1, 11)]
     assert waits == [1000 * min(2**number, MAX_FORWARD_BACKOFF) for number in range(10)]
 
 
 @pytest.mark.parametrize(("answered_after", "timeout"), [(10, 1000), (1500, 3000)])
 def test_timeout_follows_answers(desk, answered_after, timeout):
     time_out(desk, 0)
-    time_out(desk, 1000)
+    answer_late(desk, 1000)
     desk.calls.forward(72, LEADER, 1, b"", now=2000)
     assert desk.calls.forward_answered(ForwardAnswer(3, 1, b"ok"), 2000 + answered_after)
     assert time_out(desk, 100_000) == timeout
 
 
 def test_new_term_begins_with_shortest_timeout(desk):
-    time_out(desk, 0)
-    time_out(desk, 1000)
+    answer_late(desk, 0)
     assert time_out(desk, 100_000, term=2) == 1000

@@ -5,10 +5,12 @@ it is not answered in time, they are asked for again under a new id, so that no 
 given before it began.
 
 A proposal that times out is repeated, and a leader that is only slow appends both copies. With a
-fixed timeout its log could grow faster than it commits, for ever. So the timeout doubles whenever
-it expires again (compare RFC 6298 §5.5), and an answer sets it to twice the time that the answer
-took. A single timeout changes nothing, so that a command gets three attempts in its default time.
+fixed timeout its log could grow faster than it commits, for ever. So the timeout doubles with each
+answer that comes too late, and an answer in time sets it to twice the time that it took. Lost
+messages change nothing, so that a command gets three attempts in its default time.
 """
+
+from collections import deque
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.deadlines import earliest
@@ -24,6 +26,8 @@ from quorate.raft.ready import (
 from quorate.raft.records import SentForward, SentReadIndex
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
+MAX_TIMED_OUT = 1024
+"""How many proposals that have timed out are remembered, to recognise late answers."""
 MAX_FORWARD_BACKOFF = 16
 """The timeout of forwarded proposals grows to at most this multiple of `forward_timeout_us`."""
 
@@ -46,7 +50,7 @@ class RemoteCalls:
         self._forward_timeout_us = settings.forward_timeout_us  # of the last one
         self._backoff_us = 0  # added to the timeout of all proposals under way
         self._backoff_term = 0
-        self._has_timed_out = False  # since the last answer
+        self._timed_out: deque[int] = deque(maxlen=MAX_TIMED_OUT)  # ids without an answer
 
     # ------------------------------------------------------------------ reads
 
@@ -106,7 +110,7 @@ class RemoteCalls:
         """Sends proposals to the leader."""
         if term != self._backoff_term:
             self._backoff_term, self._backoff_us = term, 0
-            self._has_timed_out = False
+            self._timed_out.clear()
         request_id = self._outbox.take_id()
         is_large = len(data) > self._settings.large_entry_bytes
         extra_us = len(data) // SLOWEST_DISK_BYTES_PER_US if is_large else 0
@@ -119,12 +123,14 @@ class RemoteCalls:
         """Returns the outcome of a forwarded proposal, unless it was reported as lost before."""
         forwarded = self._forwards.pop(answer.id, None)
         if forwarded is None:
+            if answer.id in self._timed_out:
+                self._timed_out.remove(answer.id)
+                self._set_timeout(2 * (self._settings.forward_timeout_us + self._backoff_us))
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
         took_us = now - forwarded.expires_at + self._settings.forward_timeout_us
         self._set_timeout(2 * took_us)
-        self._has_timed_out = False
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
     def expire_forwards(self, leader: NodeId | None, term: int, now: int) -> list[ForwardOutcome]:
@@ -145,10 +151,7 @@ class RemoteCalls:
             lost[request_id] = ForwardLost(forwarded.ticket)
         for request_id in lost:
             del self._forwards[request_id]
-        if lost:
-            if self._has_timed_out:
-                self._set_timeout(2 * (self._settings.forward_timeout_us + self._backoff_us))
-            self._has_timed_out = True
+        self._timed_out += lost
         return list(lost.values())
 
     def _set_timeout(self, timeout_us: int) -> None:
