@@ -251,6 +251,12 @@ def test_a_copy_of_a_running_node_is_refused(machines, tmp_path):
         machines.member("transfer", "1")
     shutil.copytree(three.data_dir, tmp_path / "backup")
     serves(three, "k")
+    leader = machines.leader([one, two, three])
+    written = eventually(leader.status, "the leader answers").commit_index
+    eventually(
+        lambda: (status := leader.status()) and status.members[2].match_index >= written,
+        "node 3 has acknowledged the write",
+    )
     three.kill()
     three.lose_data()
     shutil.copytree(tmp_path / "backup", three.data_dir)
