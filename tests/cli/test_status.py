@@ -5,7 +5,7 @@ import io
 import pytest
 
 from quorate.cli.formatting import format_bytes, format_duration, format_share
-from quorate.cli.status import NodeReport, advice_on_level, print_tables
+from quorate.cli.status import NodeReport, advice_on_level, describe_builds, print_tables
 from quorate.node.status import SnapshotProgress
 
 REPORTS = [
@@ -142,3 +142,13 @@ INSTALL = (
 )
 def test_advice_on_the_level(reports, advice):
     assert advice_on_level(reports) == advice
+
+
+def test_builds_are_named():
+    reports = [
+        NodeReport(id=node, build=build, client_address="", reachable=build is not None)
+        for node, build in enumerate(["compiled", "interpreted", "compiled", None], 1)
+    ]
+    said = "The core is compiled on node 1, 3, and interpreted on node 2."
+    assert describe_builds(reports) == said
+    assert describe_builds(reports[3:]) == ""

@@ -91,6 +91,8 @@ def status(*, servers: tuple[str, ...], timeout: float, as_json: bool) -> None:
         click.echo(msgspec.json.format(msgspec.json.encode(reports)))
     else:
         print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
+        if builds := describe_builds(reports):
+            click.echo(f"\n{builds}")
         if (advice := advice_on_level(reports)) is not None:
             click.echo(f"\n{advice}")
     if not any(report.reachable for report in reports):
@@ -130,7 +132,6 @@ _HEADINGS = (
     "RAFT STATE BYTES",
     "CLIENT ADDRESS",
     "PID",
-    "BUILD",
 )
 
 
@@ -144,7 +145,6 @@ def _cells(report: NodeReport) -> list[str]:
         report.raft_state_bytes,
         report.client_address,
         report.pid,
-        report.build,
     )
     return ["-" if value is None else str(value) for value in values]
 
@@ -153,6 +153,16 @@ def _shown_role(report: NodeReport) -> str:
     if report.role is None:
         return "unreachable"
     return report.role if report.reachable else f"{report.role}, out of reach"
+
+
+def describe_builds(reports: Sequence[NodeReport]) -> str:
+    """Says which nodes run compiled; nothing if none has answered."""
+    nodes: dict[str, list[str]] = {}
+    for report in reports:
+        if report.build is not None:
+            nodes.setdefault(report.build, []).append(str(report.id))
+    parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
+    return f"The core is {', and '.join(parts)}." if parts else ""
 
 
 # ---------------------------------------------------------------------- the level
