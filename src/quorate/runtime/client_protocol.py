@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections import deque
 from collections.abc import Callable
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from quorate.runtime.clients import Clients
 
@@ -218,8 +218,8 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._transport.resume_reading()
 
 
-def _shown(address: tuple[str, int] | None) -> str:
-    """Returns an address of a socket as `HOST:PORT`."""
+def _shown(address: tuple[Any, ...] | None) -> str:
+    """Returns an address of a socket as `HOST:PORT`. One of IPv6 has four parts."""
     if not address:
         return ""
     host, port = address[:2]
