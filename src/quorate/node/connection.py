@@ -39,6 +39,19 @@ class Slot:
         reply: encoded, once it is known.
     """
 
+    __slots__ = (
+        "arrived_at",
+        "connection",
+        "deadline",
+        "is_muted",
+        "kind",
+        "protocol",
+        "read",
+        "reply",
+        "requests",
+        "size",
+    )
+
     def __init__(
         self, connection: "Connection", kind: RequestKind, size: int, arrived_at: int, deadline: int
     ) -> None:

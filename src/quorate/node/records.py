@@ -15,6 +15,8 @@ class PendingWrite:
         replies: to the first commands, as far as they are known.
     """
 
+    __slots__ = ("commands", "replies", "seq", "slot", "submissions")
+
     def __init__(self, slot: Slot, commands: list[bytes]) -> None:
         self.slot = slot
         self.commands = commands
@@ -56,6 +58,8 @@ class PendingRead:
         read: the request.
         reserved_bytes: for the reply, if the read runs with a write.
     """
+
+    __slots__ = ("read", "reserved_bytes", "slot", "ticket")
 
     def __init__(self, ticket: int, slot: Slot, read: Read, reserved_bytes: int = 0) -> None:
         self.ticket = ticket
