@@ -2,7 +2,7 @@
 
 from typing import Final
 
-REQUEST_BYTES: Final = 400
+REQUEST_BYTES: Final = 430
 """Measured memory of a request until it is answered, without its arguments.
 
 It covers the place in the order of replies, the deadline and the submission.
