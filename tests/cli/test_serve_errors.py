@@ -10,6 +10,7 @@ import redis
 from tests.cli.running import error_of, quorate
 from tests.integration.eventually import eventually
 
+from quorate.compilation import advice_on_speed
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.local_cluster import LocalCluster
@@ -242,6 +243,7 @@ def test_the_log_of_a_node(single):
     lines = single.log_path(node).read_text().splitlines()
     assert [line.split(" ", 1)[1] for line in lines] == [
         f"INFO node 1 of cluster {name} serves clients on {client} and peers on {peer}",
+        *(f"INFO {advice}" for advice in advice_on_speed()),
         "INFO node 1 became leader of term 1",
         "INFO node 1 has stopped",
     ]
