@@ -17,6 +17,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         snapshots: when and how fast this server takes snapshots.
         limits: for clients of this server.
         levels: that this server knows; see `wire.announcement`.
+        admin_password: the first password of the user `default`; see `node.known_users`.
+        resets_admin: whether that user gets this password and all permissions again.
     """
 
     raft: Settings = Settings()
@@ -24,6 +26,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     snapshots: SnapshotSettings = SnapshotSettings()
     limits: NodeLimits = NodeLimits()
     levels: Levels = LEVELS
+    admin_password: bytes | None = None
+    resets_admin: bool = False
 
     @property
     def stop_timeout_s(self) -> float:
