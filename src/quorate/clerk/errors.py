@@ -102,6 +102,12 @@ _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 """The Clerk sends only what the latest level has, so an earlier level is the cause of these."""
 
 
+def refuses_access(reply: ErrorReply) -> bool:
+    """Whether an error says that the client lacks a login, a permission or TLS."""
+    needs_tls = reply.code == "ERR" and reply.text.startswith("this node accepts only TLS")
+    return needs_tls or reply.code in {"WRONGPASS", "NOAUTH", "NOPERM"}
+
+
 def meaning_of(code: str) -> Meaning:
     """Returns what an error code means; a code that is not in the table leaves it unknown."""
     return _CODES[code][0] if code in _CODES else Meaning.UNKNOWN

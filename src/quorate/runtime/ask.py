@@ -9,8 +9,10 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.clerk.addresses import parse_address
+from quorate.clerk.errors import refuses_access
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
+from quorate.runtime.access import ANONYMOUS, Access, tls_problem
 from quorate.runtime.connecting import connect
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
@@ -25,33 +27,57 @@ class NoAnswerError(Exception):
     """The server did not answer in time, or is no server of Quorate."""
 
 
-async def ask(server: str, *arguments: bytes, timeout_s: float) -> ReceivedReply:
+class AccessRefusedError(NoAnswerError):
+    """The server refuses the login or the permission, or TLS with it cannot work."""
+
+
+async def ask(
+    server: str, *arguments: bytes, timeout_s: float, access: Access = ANONYMOUS
+) -> ReceivedReply:
     """Sends one command to one server and returns its reply, which may be an error reply.
 
     Args:
         server: `HOST:PORT`.
         arguments: the command's name and its arguments.
         timeout_s: for connecting and the whole reply.
+        access: TLS and the login.
 
     Raises:
+        AccessRefusedError: the client was not let in, so the command was not executed.
         NoAnswerError: no reply came.
     """
     deadline = asyncio.get_running_loop().time() + timeout_s
+    address = parse_address(server)
     try:
-        connected = await connect(parse_address(server), timeout_s=timeout_s)
+        connected = await connect(address, timeout_s=timeout_s)
         async with asyncio.timeout_at(deadline):
-            reader, writer = await asyncio.open_connection(sock=connected)
+            reader, writer = await asyncio.open_connection(
+                sock=connected, ssl=access.tls, server_hostname=address.host if access.tls else None
+            )
             try:
+                if access.login:  # alone: after a refusal, the command would run as `default`
+                    writer.write(encode_command(*access.login))
+                    reply = _unless_refused(server, await _first_reply(reader))
+                    if isinstance(reply, ErrorReply):
+                        raise NoAnswerError(f"{server} did not check the login: {reply}")
                 writer.write(encode_command(*arguments))
-                return await _first_reply(reader)
+                return _unless_refused(server, await _first_reply(reader))
             finally:
-                writer.close()
+                writer.transport.abort()
     except TimeoutError as error:
         raise NoAnswerError(f"{server} did not answer within {round(timeout_s, 1):g} s") from error
     except OSError as error:
+        if problem := tls_problem(error):
+            raise AccessRefusedError(f"no TLS with {server}: {problem}") from error
         raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
     except ProtocolError as error:
         raise NoAnswerError(f"{server} {_NO_NODE}") from error
+
+
+def _unless_refused(server: str, reply: ReceivedReply) -> ReceivedReply:
+    if isinstance(reply, ErrorReply) and refuses_access(reply):
+        raise AccessRefusedError(f"{server} refuses: {reply}")
+    return reply
 
 
 async def _first_reply(reader: asyncio.StreamReader) -> ReceivedReply:
@@ -71,19 +97,22 @@ def command_to_member(member: int | None, *command: bytes) -> tuple[bytes, ...]:
     return command if member is None else (b"QUORATE.ASK", b"%d" % member, *command)
 
 
-async def read_status(server: str, *, timeout_s: float, member: int | None = None) -> NodeStatus:
+async def read_status(
+    server: str, *, timeout_s: float, member: int | None = None, access: Access = ANONYMOUS
+) -> NodeStatus:
     """Returns the status of a server, or of another member that this server asks.
 
     Args:
         server: `HOST:PORT`.
         timeout_s: for the whole answer.
         member: the id of the other member; None for the server itself.
+        access: TLS and the login.
 
     Raises:
         NoAnswerError: it cannot be reached, or is no node of Quorate; the text says which.
     """
     command = command_to_member(member, b"QUORATE.STATUS")
-    reply = await ask(server, *command, timeout_s=timeout_s)
+    reply = await ask(server, *command, timeout_s=timeout_s, access=access)
     if member is not None and isinstance(reply, ErrorReply):
         raise NoAnswerError(f"{server} cannot ask node {member}: {reply.text}")
     status = parse_status(reply) if isinstance(reply, bytes) else None
@@ -93,11 +122,11 @@ async def read_status(server: str, *, timeout_s: float, member: int | None = Non
 
 
 async def ask_status(
-    server: str, *, timeout_s: float, member: int | None = None
+    server: str, *, timeout_s: float, member: int | None = None, access: Access = ANONYMOUS
 ) -> NodeStatus | None:
     """Returns the status as `read_status` does; None if there is no answer."""
     try:
-        return await read_status(server, timeout_s=timeout_s, member=member)
+        return await read_status(server, timeout_s=timeout_s, member=member, access=access)
     except NoAnswerError:
         return None
 
@@ -110,9 +139,13 @@ def parse_status(reply: bytes) -> NodeStatus | None:
         return None
 
 
-async def ask_statuses(servers: Sequence[str], *, timeout_s: float) -> list[NodeStatus | None]:
+async def ask_statuses(
+    servers: Sequence[str], *, timeout_s: float, access: Access = ANONYMOUS
+) -> list[NodeStatus | None]:
     """Asks all servers at the same time; returns their statuses in the order of `servers`."""
-    return await asyncio.gather(*(ask_status(server, timeout_s=timeout_s) for server in servers))
+    return await asyncio.gather(
+        *(ask_status(server, timeout_s=timeout_s, access=access) for server in servers)
+    )
 
 
 def leader_among(statuses: Sequence[NodeStatus | None]) -> NodeStatus | None:

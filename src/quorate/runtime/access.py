@@ -1,0 +1,124 @@
+"""What a client needs to be let in: TLS, and a user with a password."""
+
+import os
+import ssl
+from pathlib import Path
+from typing import NoReturn
+
+from quorate.runtime.system_errors import cause_of
+
+FilePath = str | os.PathLike[str]
+
+_WRONG_NAME = {62, 64}  # X509_V_ERR_HOSTNAME_MISMATCH, X509_V_ERR_IP_ADDRESS_MISMATCH
+_WRONG_TIME = {9, 10}  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
+_UNKNOWN_AUTHORITY = {2, 7, 18, 19, 20, 21}  # no chain of signatures leads to a trusted one
+_NO_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"}
+
+
+class Access:
+    """How a client connects and logs in. By default in plain text, and without a login.
+
+    Args:
+        username: `default`, if there is only a password.
+        password: empty, if there is only a user.
+        tls: a context for the client's side.
+
+    Attributes:
+        login: the command that logs in; empty if there is neither user nor password.
+    """
+
+    def __init__(
+        self,
+        username: str | bytes | None = None,
+        password: str | bytes | None = None,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self.username = _as_bytes("username", username)
+        self.password = _as_bytes("password", password)
+        self.tls = tls
+        self.login: tuple[bytes, ...] = ()
+        if self.username or self.password is not None:
+            self.login = (b"AUTH", self.username or b"default", self.password or b"")
+
+    def __repr__(self) -> str:
+        password = None if self.password is None else "..."
+        return f"Access(username={self.username!r}, password={password}, tls={bool(self.tls)})"
+
+
+def _as_bytes(name: str, text: object) -> bytes | None:
+    if isinstance(text, str):
+        return text.encode(errors="surrogateescape")
+    if text is None or isinstance(text, bytes):
+        return text
+    raise TypeError(f"{name} is bytes or str, not {type(text).__name__}")
+
+
+ANONYMOUS = Access()
+
+
+def client_context(
+    ca: FilePath | None = None, cert: FilePath | None = None, key: FilePath | None = None
+) -> ssl.SSLContext:
+    """Returns a context that checks the certificates of servers, and their names.
+
+    Args:
+        ca: the certificates of the trusted authorities; by default those of the system.
+        cert: the client's own certificate, for servers that ask for one.
+        key: its private key, unless that is in the same file.
+
+    Raises:
+        ValueError: a file cannot be used; the text says why.
+    """
+    if key is not None and cert is None:
+        raise ValueError(f"the key {key} needs its certificate too")
+    for path in (ca, cert, key):
+        if path is not None:
+            try:
+                Path(path).open("rb").close()
+            except OSError as error:
+                raise ValueError(f"cannot read {path}: {cause_of(error)}") from None
+    try:
+        context = ssl.create_default_context(cafile=ca)
+    except ssl.SSLError:
+        raise ValueError(f"{ca} holds no certificate of an authority in PEM format") from None
+    if cert is not None:
+        _load_own_certificate(context, cert, key or cert)
+    return context
+
+
+def _load_own_certificate(context: ssl.SSLContext, cert: FilePath, key: FilePath) -> None:
+    def refuse_pass_phrase() -> NoReturn:  # OpenSSL would ask at the terminal
+        raise ValueError(f"{key} has a pass phrase: remove it with `openssl pkey`")
+
+    try:
+        context.load_cert_chain(cert, key, password=refuse_pass_phrase)
+    except ssl.SSLError as error:
+        if error.reason == "KEY_VALUES_MISMATCH":
+            raise ValueError(f"{key} is not the key of the certificate {cert}") from None
+        raise ValueError(
+            f"{cert} has to hold a certificate and {key} its private key, both in PEM format"
+        ) from None
+
+
+def tls_problem(error: BaseException | None) -> str:
+    """Returns why TLS with a server cannot work; empty if another attempt may succeed."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        problem = f"its certificate is not trusted ({error.verify_message.rstrip('.')})"
+        if error.verify_code in _WRONG_NAME:
+            return f"{problem}: connect to a name or address that the certificate holds"
+        if error.verify_code in _WRONG_TIME:
+            return f"{problem}: renew it, or correct the clock of this machine"
+        if error.verify_code in _UNKNOWN_AUTHORITY:
+            return f"{problem}: name the certificate of the authority that has signed it"
+        return problem
+    reason = (getattr(error, "reason", "") or "") if isinstance(error, ssl.SSLError) else ""
+    if reason in _NO_TLS:
+        return "it does not speak TLS"
+    alert = reason.partition("_ALERT_")[2].lower().replace("_", " ")
+    if alert == "certificate required":
+        return "it asks for a certificate of the client"
+    if "certificate" in alert or alert == "unknown ca":
+        return f"it does not trust the certificate of this client ({alert})"
+    if alert in {"handshake failure", "protocol version"}:
+        return f"it refuses the TLS handshake ({alert})"
+    return ""
