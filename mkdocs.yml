@@ -29,6 +29,7 @@ nav:
   - Start: index.md
   - Operate:
       - Deployment: service.md
+      - Users and permissions: users.md
       - Members and failures: membership.md
       - Disaster recovery: disaster.md
   - Reference:

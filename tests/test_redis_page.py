@@ -9,6 +9,7 @@ import pytest
 from tests.kv.redis_server import PROGRAM, running_redis
 
 from quorate.node.commands import COMMANDS
+from quorate.node.missing_commands import MISSING_COMMANDS
 
 PAGE = Path(__file__).parent.parent / "docs/redis.md"
 NEW_IN_7_2 = {"WAITAOF"}
@@ -27,6 +28,7 @@ def test_missing_commands_are_missing():
     assert not repeated
     existing = {name.decode() for name in COMMANDS} & set(missing_commands())
     assert not existing, f"Quorate has {existing}: remove them from docs/redis.md"
+    assert {name.lower() for name in missing_commands()} == MISSING_COMMANDS
 
 
 @pytest.mark.skipif(PROGRAM is None, reason="Redis is not installed (redis-tools)")

@@ -119,8 +119,8 @@ class Disk:
 class Client:
     """One connection, as the bytes at its far end."""
 
-    def __init__(self, server):
-        self.id = server.node.gateway.open_connection()
+    def __init__(self, server, address=""):
+        self.id = server.node.gateway.open_connection((address, ""))
         self.server = server
         self.is_closed = False
         self.unread = deque()
@@ -210,6 +210,8 @@ class Server:
         self.largest_turn = 0
         """The most bytes of replies to all clients in one turn so far."""
         self._cluster = cluster
+        self.audit = []
+        """The lines of its log about changes."""
         self._restorations = 0
         self.node: Node
         self.start()
@@ -238,6 +240,7 @@ class Server:
                 started_ms=self.date_ms,
             ),
             raft_state_bytes=self.disk.size,
+            users=self.disk.store.users,
         )
         for other in self._cluster.up:
             if other is not self and (self.me, other.me) not in self._cluster.cut:
@@ -263,9 +266,9 @@ class Server:
         )
         other.node.peer_announced(hello, other.date_ms, other.now)
 
-    def connect(self):
+    def connect(self, address=""):
         """Connects a new client."""
-        client = Client(self)
+        client = Client(self, address)
         self.clients[client.id] = client
         self.has_input = True
         return client
@@ -302,6 +305,9 @@ class Server:
             return self._carry_out(urgent)
         ready = self.node.take_ready(self.now)
         packets = self._carry_out(ready.replica)
+        if ready.clients.users is not None:
+            self.disk.store.remember_users(ready.clients.users)
+        self.audit += ready.clients.audit
         bytes_to = Counter()
         for number, data in ready.clients.replies:
             bytes_to[number] += len(data)
@@ -313,7 +319,7 @@ class Server:
             if number in self.clients:
                 self.clients.pop(number).is_closed = True
                 self.node.gateway.close_connection(number, self.now)
-        for number in ready.clients.evicted:
+        for number in ready.clients.evicted + ready.clients.killed:
             self.clients.pop(number).is_closed = True
         self.has_input |= any(
             client.unread and not self.node.gateway.is_congested(client.id)
@@ -400,6 +406,7 @@ class Cluster:
         snapshots: when and how fast they are taken.
         seed: of the election timeouts.
         levels: that all nodes know.
+        admin_password: with which all nodes start.
     """
 
     def __init__(
@@ -412,6 +419,7 @@ class Cluster:
         snapshots=None,
         seed=0,
         levels=LEVELS,
+        admin_password=None,
     ):
         self.rng = random.Random(seed)
         self.node_settings = NodeSettings(
@@ -420,6 +428,7 @@ class Cluster:
             snapshots=snapshots or SnapshotSettings(),
             limits=limits or NodeLimits(),
             levels=levels,
+            admin_password=admin_password,
         )
         self.now = 0
         self.clock_errors_ms = Counter()

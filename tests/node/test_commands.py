@@ -127,7 +127,7 @@ def test_every_command_is_tested():
     elsewhere = {"DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK"}
     elsewhere |= {"QUORATE.EXEC", "QUORATE.READ", "TIME", "WAIT", "ROLE", "SENTINEL"}
-    elsewhere |= {"BGSAVE", "LASTSAVE"}
+    elsewhere |= {"ACL", "BGSAVE", "LASTSAVE"}
     on_data = {name.decode() for name, command in PRESENT.items() if command.run is not None}
     others = {name.decode() for name in PRESENT} - on_data  # those on the data: in tests/kv
     assert (tested | below | in_test_status | elsewhere) - on_data == others

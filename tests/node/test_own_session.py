@@ -27,7 +27,9 @@ from quorate.codec.batch import (
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
 from quorate.node.gateway import Gateway
+from quorate.node.known_users import KnownUsers
 from quorate.node.limits import NodeLimits
+from quorate.node.logins import Logins
 from quorate.node.own_session import OwnSession
 from quorate.node.ready import GatewayReady
 from quorate.node.status import Statistics
@@ -62,6 +64,8 @@ class Replica:
 
     def __init__(self, world):
         self.world = world
+        self.state = world.state
+        self.raft = None  # only logins ask it
 
     def submit(self, ticket, operation):
         self.world.under_way.append((ticket, operation))
@@ -105,8 +109,10 @@ class World:
         self.reads.clear()
         self.placed_reads = ReadsBeforeWrites()
         own_session = OwnSession(NODE, self.boot, LIMITS)
-        commands = SimpleNamespace(statistics=Statistics())  # clients send writes only
-        self.gateway = Gateway(Replica(self), own_session, commands, LIMITS)
+        replica, statistics = Replica(self), Statistics()
+        logins = Logins(KnownUsers(replica), statistics.denials)
+        commands = SimpleNamespace(statistics=statistics, logins=logins)  # clients send writes only
+        self.gateway = Gateway(replica, own_session, commands, LIMITS)
         self.connections = [self.connect() for _ in range(3)]
 
     def connect(self):

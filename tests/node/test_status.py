@@ -220,7 +220,11 @@ def test_info_matches_status(cluster, words):
             "maxmemory": "0",
             "maxmemory_policy": "noeviction",
         },
-        "Stats": {"total_connections_received": "1", "total_commands_processed": "1"},
+        "Stats": {
+            "total_connections_received": "1",
+            "total_commands_processed": "1",
+            **{f"acl_access_denied_{reason}": "0" for reason in ("auth", "cmd", "key")},
+        },
         "Persistence": {
             "loading": "0",
             "rdb_bgsave_in_progress": "0",

@@ -10,7 +10,6 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.storage.errors import CorruptionError, IdentityError, UnsupportedFormatError
 from quorate.storage.identity import (
     FILE_NAME,
-    TEMPORARY_NAME,
     Identity,
     has_identity,
     load_identity,
@@ -100,7 +99,7 @@ def test_crash_while_saving():
             found.add(load_identity(disk).boot)
             save_identity(disk, later)
             assert load_identity(disk) == later
-            assert TEMPORARY_NAME not in disk.names()
+            assert f"{FILE_NAME}.new" not in disk.names()
     assert found == {7, 8}
 
 

@@ -27,7 +27,7 @@ class Submission(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
         first_seq: the sequence number of `commands[0]`; 1 or more.
         commands: encoded for the state machine.
         owner: the owner of the session, as in `OpenSession`. For any other owner the session does
-            not exist, so a client cannot use the session of a node by guessing its id.
+            not exist, so a client cannot use that of a node or another user by guessing its id.
     """
 
     session: int
@@ -55,10 +55,10 @@ class OpenSession(
     """Opens a session. Its id is the index of the entry, so an entry opens at most one.
 
     Attributes:
-        owner: 0 for a client's session. The session in which a node executes the writes of its
-            plain connections has a number made from the node and its data directory. Each such
-            owner has at most one session, and it is *ordered*: its writes take effect in the order
-            of their numbers, without gaps.
+        owner: for a client's session, the id of its user with a minus sign; 0 for `default`. The
+            session in which a node executes the writes of its plain connections has a positive
+            number made from the node and its data directory. Each node has at most one session,
+            and it is *ordered*: its writes take effect in the order of their numbers, without gaps.
         incarnation: for a node's session, a number that grows with each session that the node
             opens. An equal number finds the existing session, a greater one replaces that session,
             and a smaller one is refused.

@@ -5,6 +5,7 @@ from itertools import islice
 
 import msgspec
 
+from quorate.kv.access import READ, WRITE, UsedKeys
 from quorate.kv.bits import BITS, parse_offset
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
@@ -130,6 +131,11 @@ def _execute(string: bytearray, operation: _Operation) -> int | None:
     return new if operation.name == b"INCRBY" else old
 
 
+def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
+    writes = any(word[:7].upper() in {b"SET", b"INCRBY"} for word in words[2:])
+    return [(words[1], READ | WRITE if writes else READ)]
+
+
 @BITS.command(
     "BITFIELD key [operation ...]",
     "write denyoom",
@@ -137,6 +143,7 @@ def _execute(string: bytearray, operation: _Operation) -> int | None:
     "value` or `INCRBY type offset increment`, with a type such as u8 or i16. `OVERFLOW WRAP`, "
     "`SAT` or `FAIL` says what happens to integers that are too large. Answers an array.",
     level=3,
+    keys=_key_of_bitfield,
 )
 def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     operations = _operations(call, words)

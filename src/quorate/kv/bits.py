@@ -58,6 +58,7 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     "write denyoom",
     "Sets one bit to 0 or 1, in a string that grows to have it. Answers the old bit.",
     level=2,
+    keys="rw",
 )
 def setbit(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
     position, mask = _place(call, offset)
@@ -138,6 +139,7 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
     "Sets a key to the AND, OR or XOR of the bits of strings, or to the NOT of one. Shorter ones "
     "are filled up with 0. Answers the length in bytes.",
     level=2,
+    keys="w r",
 )
 def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
     name = operation.upper()

@@ -27,6 +27,7 @@ def _add(call: Call, key: bytes, increment: int) -> int:
     "write denyoom fast",
     "Adds 1 to the integer in a key, which begins with 0. Answers the sum.",
     level=2,
+    keys="rw",
 )
 def incr(call: Call, key: bytes) -> Reply:
     return _add(call, key, 1)
@@ -37,6 +38,7 @@ def incr(call: Call, key: bytes) -> Reply:
     "write denyoom fast",
     "Subtracts 1 from the integer in a key, which begins with 0. Answers the difference.",
     level=2,
+    keys="rw",
 )
 def decr(call: Call, key: bytes) -> Reply:
     return _add(call, key, -1)
@@ -47,6 +49,7 @@ def decr(call: Call, key: bytes) -> Reply:
     "write denyoom fast",
     "Adds to the integer in a key, which begins with 0. Answers the sum.",
     level=2,
+    keys="rw",
 )
 def incrby(call: Call, key: bytes, increment: int) -> Reply:
     return _add(call, key, increment)
@@ -57,6 +60,7 @@ def incrby(call: Call, key: bytes, increment: int) -> Reply:
     "write denyoom fast",
     "Subtracts from the integer in a key, which begins with 0. Answers the difference.",
     level=2,
+    keys="rw",
 )
 def decrby(call: Call, key: bytes, decrement: int) -> Reply:
     if decrement < -MAX_INTEGER:
@@ -69,6 +73,7 @@ def decrby(call: Call, key: bytes, decrement: int) -> Reply:
     "write denyoom fast",
     "Adds to the number in a key, which begins with 0. Answers the sum, with up to 17 decimals.",
     level=2,
+    keys="rw",
 )
 def incrbyfloat(call: Call, key: bytes, number: bytes) -> Reply:
     database = call.database

@@ -16,6 +16,7 @@ what the `Call` holds.
 
 from collections.abc import Callable
 
+from quorate.kv.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import NO_OPTIONS, Call
 from quorate.kv.replies import Reply
@@ -27,10 +28,21 @@ Run = Callable[..., Reply]
 
 ALWAYS = "*"
 """As `Command.value_option`: with or without options."""
+_LONGEST_NAME = 32
 
 
 class Command:
     """One command.
+
+    Its categories and the rights that it needs decide what an entry does, so they belong to a
+    level.
+
+    Args:
+        syntax: see below, as for most arguments.
+        flags: may also name further categories, as in `write @dangerous`.
+        keys: the rights needed for the first, second and further keys, as in `rw w`, or a function
+            that finds them. By default `r` for a read and `w` for a write; see `access.RIGHTS`.
+        subcommands: their flags and categories, by their names with blanks between them.
 
     Attributes:
         name: in lower case.
@@ -43,6 +55,8 @@ class Command:
         is_write: whether it may change the data.
         is_slow: whether it may take some milliseconds.
         value_option: with it, a write answers with the value that its only key had.
+        categories: for permissions.
+        subcommands: the categories of each, by names such as `client|id`.
     """
 
     def __init__(
@@ -56,10 +70,12 @@ class Command:
         run: Run | None = None,
         is_slow: bool = False,
         value_option: str = "",
+        keys: str | FindKeys = "",
+        subcommands: dict[str, str] | None = None,
     ) -> None:
         self.name = syntax.name
         self.syntax = syntax
-        self.flags = tuple(flags.split())
+        self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
         self.group = group
         self.summary = summary
         self.level = level
@@ -67,13 +83,32 @@ class Command:
         self.is_write = run is not None and "write" in self.flags
         self.is_slow = is_slow
         self.value_option = value_option
+        self.categories = categories_of(f"{flags} {group}")
+        self.subcommands = {
+            f"{self.name}|{name}": categories_of(traits)
+            for names, traits in (subcommands or {}).items()
+            for name in names.split()
+        }
+        self._find_keys = None if isinstance(keys, str) else keys
+        rights = keys if keys and isinstance(keys, str) else "w" if self.is_write else "r"
+        self._rights = [RIGHTS[each] for each in rights.split()]
 
-    @property
-    def categories(self) -> tuple[str, ...]:
-        """Its categories, as Redis names them for permissions."""
-        kinds = {"readonly": "read", "write": "write", "admin": "admin"}
-        found = [kinds[flag] for flag in self.flags if flag in kinds]
-        return (*found, self.group, "fast" if "fast" in self.flags else "slow")
+    def permission(self, words: list[bytes]) -> tuple[str, tuple[str, ...]]:
+        """Returns the name of a call in rules, such as `get` or `client|id`, and its categories."""
+        if self.subcommands and len(words) > 1:
+            name = f"{self.name}|{words[1][:_LONGEST_NAME].lower().decode('latin-1')}"
+            if name in self.subcommands:
+                return name, self.subcommands[name]
+        return self.name, self.categories
+
+    def used_keys(self, words: list[bytes]) -> UsedKeys:
+        """Returns the keys of a call, each with the rights that it needs."""
+        if len(words) < abs(self.syntax.arity):
+            return []  # the call fails before it touches a key
+        if self._find_keys is not None:
+            return self._find_keys(words)
+        rights, last = self._rights, len(self._rights) - 1
+        return [(key, rights[min(n, last)]) for n, key in enumerate(self.syntax.keys_of(words))]
 
     def returned_key(self, words: list[bytes]) -> bytes | None:
         """Returns the key if this write answers with the value that the key had."""
@@ -121,9 +156,28 @@ class Family:
         self.title = title
         self.commands: dict[bytes, Command] = {}
 
-    def add(self, syntax: str, flags: str, summary: str, *, level: int = 1) -> None:
+    def add(
+        self,
+        syntax: str,
+        flags: str,
+        summary: str,
+        *,
+        level: int = 1,
+        keys: str = "",
+        subcommands: dict[str, str] | None = None,
+    ) -> None:
         """Defines a command that is executed elsewhere."""
-        self._add(Command(Syntax(syntax), flags, summary, group=self.group, level=level))
+        self._add(
+            Command(
+                Syntax(syntax),
+                flags,
+                summary,
+                group=self.group,
+                level=level,
+                keys=keys,
+                subcommands=subcommands,
+            )
+        )
 
     def command(
         self,
@@ -135,6 +189,8 @@ class Family:
         unknown_option: str = "syntax error",
         value_option: str = "",
         is_slow: bool = False,
+        keys: str | FindKeys = "",
+        subcommands: dict[str, str] | None = None,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
@@ -146,6 +202,8 @@ class Family:
             unknown_option: the error for one; `{}` stands for what was sent.
             value_option: see `Command`.
             is_slow: see `Command`.
+            keys: see `Command`.
+            subcommands: see `Command`.
         """
 
         def define(run: Run) -> Run:
@@ -158,6 +216,8 @@ class Family:
                 run=run,
                 is_slow=is_slow,
                 value_option=value_option,
+                keys=keys,
+                subcommands=subcommands,
             )
             self._add(command)
             return run

@@ -72,12 +72,14 @@ def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
     return values
 
 
-@HASHES.command("HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2)
+@HASHES.command(
+    "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
+)
 def hexists(call: Call, key: bytes, field: bytes) -> Reply:
     return int(field in (_hash(call, key) or {}))
 
 
-@HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2)
+@HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
 def hlen(call: Call, key: bytes) -> Reply:
     return len(_hash(call, key) or {})
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from itertools import islice
 from zlib import crc32
 
+from quorate.kv.access import ANY
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.help import help_on
@@ -85,6 +86,8 @@ def _unknown(command: str, word: bytes) -> CommandError:
     "`OBJECT ENCODING key` names the encoding that Redis would use. `REFCOUNT` is 1. How often or "
     "when a key was used is not counted.",
     level=3,
+    keys="-",
+    subcommands={"encoding freq idletime refcount": "readonly generic", "help": "generic"},
 )
 def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
     name = subcommand.upper()
@@ -110,6 +113,8 @@ def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
     "readonly",
     "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up.",
     level=3,
+    keys=lambda words: [(key, ANY) for key in words[2:3]],
+    subcommands={"usage": "readonly", "help": ""},
 )
 def memory(call: Call, subcommand: bytes, *arguments: bytes) -> Reply:
     name = subcommand.upper()

@@ -34,6 +34,7 @@ _MAX_COMPARED_BYTES = 100_000
     "EXISTS key [key ...]",
     "readonly fast",
     "How many of the keys exist; one that is named twice counts twice.",
+    keys="-",
 )
 def exists(call: Call, *keys: bytes) -> Reply:
     return sum(call.database.get(key) is not None for key in keys)
@@ -52,7 +53,11 @@ def unlink(call: Call, *keys: bytes) -> Reply:
 
 
 @KEYS.command(
-    "TOUCH key [key ...]", "readonly fast", "How many of the keys exist, as `EXISTS`.", level=2
+    "TOUCH key [key ...]",
+    "readonly fast",
+    "How many of the keys exist, as `EXISTS`.",
+    level=2,
+    keys="-",
 )
 def touch(call: Call, *keys: bytes) -> Reply:
     return exists(call, *keys)
@@ -63,6 +68,7 @@ def touch(call: Call, *keys: bytes) -> Reply:
     "write",
     "Gives a value another key, with its time to live, and replaces what that key had. Answers OK.",
     level=2,
+    keys="rw w",
 )
 def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
     if call.database.get(key) is None:
@@ -77,6 +83,7 @@ def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
     "write fast",
     "The same if the other key does not exist. Answers 1, or 0 if it does.",
     level=2,
+    keys="rw w",
 )
 def renamenx(call: Call, key: bytes, newkey: bytes) -> Reply:
     if call.database.get(key) is None:
@@ -99,6 +106,7 @@ def _other_database(call: Call, number: int) -> Database:
     "Copies a value with its time to live. Answers 1, or 0 if there is none, or if the other key "
     "exists and REPLACE is not given.",
     level=3,
+    keys="r w",
 )
 def copy(call: Call, source: bytes, destination: bytes) -> Reply:
     database, options = call.database, call.options
@@ -121,6 +129,7 @@ def copy(call: Call, source: bytes, destination: bytes) -> Reply:
     "Moves a key to another database, with its time to live. Answers 1, or 0 if it does not exist, "
     "or exists there too.",
     level=3,
+    keys="rw",
 )
 def move(call: Call, key: bytes, db: int) -> Reply:
     other = _other_database(call, db)
@@ -142,13 +151,18 @@ def keyspace(call: Call) -> Reply:
     return [database.counts() for database in call.keyspace.databases]
 
 
-@INTERNAL.command("WATCH key [key ...]", "readonly", "The `Watched` of each key.")
+@INTERNAL.command(
+    "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
+)
 def watch(call: Call, *keys: bytes) -> Reply:
     index, database = call.keyspace.clock.index, call.database
     return [(index, database.get(key) is not None) for key in keys]
 
 
-@INTERNAL.command("READ key [key ...]", "readonly", "The index of the last entry, and strings.")
+# `QUORATE.READ` has the name and the categories of `GET` here, so the same rules allow it.
+@INTERNAL.command(
+    "GET key [key ...]", "readonly fast @string", "The index of the last entry, and strings."
+)
 def read(call: Call, *keys: bytes) -> Reply:
     found = [call.database.get(key) for key in keys]
     values = [value for value in found if value is None or isinstance(value, String)]
@@ -174,6 +188,7 @@ def _type(call: Call, key: bytes) -> str:
     "readonly fast",
     "The type of a value: string or hash; none if the key does not exist.",
     level=2,
+    keys="-",
 )
 def type_of_key(call: Call, key: bytes) -> Reply:
     return SimpleString(_type(call, key))
@@ -211,7 +226,7 @@ def scan(call: Call, cursor: bytes) -> Reply:
 
 @KEYS.command(
     "KEYS pattern",
-    "readonly",
+    "readonly @dangerous",
     "All keys that a pattern describes. In a large database it is refused: use SCAN.",
     level=2,
     is_slow=True,
@@ -238,7 +253,10 @@ def randomkey(call: Call) -> Reply:
 
 
 @KEYS.command(
-    "FLUSHALL [ASYNC | SYNC]", "write", "Removes all keys of all databases. Answers OK.", level=2
+    "FLUSHALL [ASYNC | SYNC]",
+    "write @dangerous",
+    "Removes all keys of all databases. Answers OK.",
+    level=2,
 )
 def flushall(call: Call) -> Reply:
     call.keyspace.clear()
@@ -246,7 +264,10 @@ def flushall(call: Call) -> Reply:
 
 
 @KEYS.command(
-    "FLUSHDB [ASYNC | SYNC]", "write", "Removes all keys of the database. Answers OK.", level=2
+    "FLUSHDB [ASYNC | SYNC]",
+    "write @dangerous",
+    "Removes all keys of the database. Answers OK.",
+    level=2,
 )
 def flushdb(call: Call) -> Reply:
     call.keyspace.clear(call.database)
@@ -255,7 +276,7 @@ def flushdb(call: Call) -> Reply:
 
 @KEYS.command(
     "SWAPDB index1 index2",
-    "write fast",
+    "write fast @dangerous",
     "Lets two databases change their numbers, for all connections at once. Answers OK.",
     level=2,
 )

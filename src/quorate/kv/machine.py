@@ -5,7 +5,6 @@ level in force there, so that old entries keep their meaning. Level 1 is in `lev
 """
 
 from collections.abc import Iterator
-from typing import Final
 
 import msgspec
 
@@ -27,10 +26,9 @@ from quorate.kv.requests import (
     Transaction,
     encode_reply,
 )
-
-_decode: Final = msgspec.msgpack.Decoder(
-    level1.Put | level1.Append | level1.Delete | level1.PutMany | Request | Transaction
-).decode
+from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
+from quorate.kv.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
+from quorate.kv.writes import as_request, decode_write
 
 
 class KeyValueMachine:
@@ -40,6 +38,9 @@ class KeyValueMachine:
         max_value_bytes: the longest value that is accepted. All servers of a cluster have to begin
             with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
             to `LARGEST_VALUE_BYTES`.
+
+    Attributes:
+        users: as of the last entry; read-only.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
@@ -50,6 +51,7 @@ class KeyValueMachine:
         self._queries = 0
         self._date_ms = 0
         self._call = Call(self._keyspace)
+        self._set_users(FIRST_USERS)
 
     # ------------------------------------------------------------------ entries
 
@@ -82,20 +84,45 @@ class KeyValueMachine:
         """
         keyspace = self._keyspace
         try:
-            decoded = _decode(command)
+            decoded = decode_write(command)
         except msgspec.DecodeError:
             return level1.MALFORMED  # not the decoder's text, which may differ between its versions
-        if isinstance(decoded, level1.Put) and len(decoded.value) <= keyspace.max_value_bytes:
+        if (
+            isinstance(decoded, level1.Put)
+            and self._trusts_anonymous
+            and len(decoded.value) <= keyspace.max_value_bytes
+        ):
             # By far the most frequent: this saves a call.
             keyspace.databases[0].set(decoded.key, decoded.value)
             return OK_REPLY
-        if not isinstance(decoded, (Request, Transaction)):
-            return level1.apply(decoded, keyspace)
-        if self._level == 1:
+        try:
+            if isinstance(decoded, Request):
+                return self._execute(decoded)
+            if isinstance(decoded, Transaction):
+                return self._execute_transaction(decoded)
+            if isinstance(decoded, (SetUser, DeleteUsers, SetAdmin)):
+                return self._change_users(decoded)
+            if self._trusts_anonymous:
+                return level1.apply(decoded, keyspace)
+            return self._execute(as_request(decoded))
+        except CommandError as error:
+            return encode_reply(ErrorReply(error.code, error.text))
+
+    def _change_users(self, change: UserChange) -> bytes:
+        if self._level < USERS_LEVEL:
             return level1.MALFORMED
-        if isinstance(decoded, Transaction):
-            return self._execute_transaction(decoded)
-        return self._execute(decoded)
+        users, reply = apply_change(self.users, change)
+        if users != self.users:
+            self._set_users(msgspec.structs.replace(users, index=self._call.index))
+        return encode_reply(reply)
+
+    def _set_users(self, users: Users) -> None:
+        self.users = users
+        self._unrestricted = users.unrestricted
+        self._trusts_anonymous = ANONYMOUS in self._unrestricted
+
+    def _must_check(self, user: str) -> bool:
+        return user not in self._unrestricted and self._level >= USERS_LEVEL
 
     def _begin(self, database: int) -> Call:
         """Prepares the execution of the next command in the present entry."""
@@ -107,8 +134,10 @@ class KeyValueMachine:
         return call
 
     def _execute_transaction(self, transaction: Transaction) -> bytes:
-        if not transactions.is_valid(transaction, self._keyspace, self._level):
+        if self._level == 1 or not transactions.is_valid(transaction, self._keyspace, self._level):
             return level1.MALFORMED
+        if self._must_check(transaction.user):
+            transactions.check(transaction, self.users.find(transaction.user))
         if transactions.is_outdated(transaction, self._keyspace):
             return encode_reply(NULL_ARRAY)
         budget = transactions.Budget()
@@ -122,16 +151,15 @@ class KeyValueMachine:
     def _execute(self, request: Request) -> bytes:
         words = request.words
         command = COMMANDS.get(words[0]) if words else None
-        if command is None or command.level > self._level:
+        if command is None or command.level > self._level or self._level == 1:
             return level1.MALFORMED
         try:
             call = self._begin(request.database)
         except IndexError:
             return level1.MALFORMED
-        try:
-            reply = command.execute(call, words)
-        except CommandError as error:
-            reply = ErrorReply(error.code, error.text)
+        if self._must_check(request.user):
+            self.users.find(request.user).check(command, words)
+        reply = command.execute(call, words)
         return OK_REPLY if reply is OK else encode_reply(reply)
 
     def query(self, query: Query) -> Reply:
@@ -142,7 +170,10 @@ class KeyValueMachine:
         call.max_reply_bytes = query.max_reply_bytes
         self._queries -= 1
         call.position = self._queries  # reads between two entries get random numbers of their own
+        user = query.user
         try:
+            if user is not None and self._must_check(user):
+                self.users.find(user).check(query.command, query.words)
             return query.command.execute(call, query.words)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
@@ -153,7 +184,7 @@ class KeyValueMachine:
         """Returns the whole present state in sections, while the machine goes on."""
         if self._level == 1:
             return level1.snapshot(self._keyspace)
-        return sections.snapshot(self._keyspace)
+        return sections.snapshot(self._keyspace, self.users)
 
     def restore(self, section: bytes) -> None:
         """Adds one section of a snapshot to a new machine; `enter` has told the level.
@@ -163,8 +194,8 @@ class KeyValueMachine:
         """
         if self._level == 1:
             level1.restore(section, self._keyspace)
-        else:
-            sections.restore(section, self._keyspace)
+        elif (users := sections.restore(section, self._keyspace)) is not None:
+            self._set_users(users)
 
     def free(self) -> bool:
         """Frees some memory of what was removed. Returns whether there is more."""
@@ -180,4 +211,4 @@ class KeyValueMachine:
         """Returns a checksum of the whole state. Equal machines have equal checksums."""
         if self._level == 1:
             return level1.digest(self._keyspace)
-        return sections.digest(self._keyspace)
+        return sections.digest(self._keyspace, self.users)

@@ -14,12 +14,14 @@ class Query(msgspec.Struct, frozen=True, gc=False):
         words: its name and arguments.
         database: the one that the connection has chosen.
         max_reply_bytes: a reply must not be larger.
+        user: the id of the sender; None for the node itself.
     """
 
     command: Command
     words: list[bytes]
     database: int = 0
     max_reply_bytes: int = 32 * 1024 * 1024
+    user: str | None = None
 
 
 def read(*words: bytes, database: int = 0) -> Query:

@@ -21,7 +21,7 @@ class Request(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
     Attributes:
         database: its number.
-        user: who sent it; empty for the default user.
+        user: the id of the sender (`users`); it counts from level 4 on.
         words: name of the command in capitals, and arguments.
     """
 
@@ -104,7 +104,7 @@ DROPPED_REPLY = _encoder.encode(Failure(4, ""))
 """Stands for a reply that is not kept. It is short: sessions may hold millions of them."""
 
 
-def encode_request(request: Request | Transaction) -> bytes:
+def encode_request(request: msgspec.Struct) -> bytes:
     return _encoder.encode(request)
 
 

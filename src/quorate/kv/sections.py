@@ -9,6 +9,7 @@ from quorate.kv.changes import Changes
 from quorate.kv.database import DatabaseWalk
 from quorate.kv.errors import MalformedError
 from quorate.kv.keyspace import Keyspace
+from quorate.kv.users import Users
 from quorate.kv.values import LargeHash, String, encodable, with_deadline
 
 SECTION_BYTES = 64 * 1024
@@ -32,6 +33,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         database: whose keys these are.
         items: in the order of their hashes.
         changes: when the keys changed; only in the last section of each database.
+        users: in a section of their own, if they have ever changed.
     """
 
     max_value_bytes: int
@@ -39,6 +41,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     database: int
     items: list[_Item]
     changes: Changes | None = None
+    users: Users | None = None
 
 
 _NO_CHANGES = Changes()
@@ -46,7 +49,7 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Section)
 
 
-def snapshot(keyspace: Keyspace) -> Iterator[bytes]:
+def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
     """Returns the state as of now, in sections."""
     walks = [
         (number, database.walk(), database.changes.copy())
@@ -56,6 +59,8 @@ def snapshot(keyspace: Keyspace) -> Iterator[bytes]:
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
 
     def sections() -> Iterator[bytes]:
+        if users.index:
+            yield _encoder.encode((*head, 0, [], None, users))
         for database, walk, changes in walks:
             items: list[object] = []
             size = 0
@@ -107,8 +112,8 @@ def _split(fields: dict[bytes, bytes]) -> Iterator[tuple[dict[bytes, bytes], int
         yield part, size
 
 
-def restore(section: bytes, keyspace: Keyspace) -> None:
-    """Adds one section of a snapshot to a new keyspace.
+def restore(section: bytes, keyspace: Keyspace) -> Users | None:
+    """Adds one section of a snapshot to a new keyspace; returns the users if it has them.
 
     Raises:
         MalformedError: the bytes are not a section. Nothing was added.
@@ -129,11 +134,14 @@ def restore(section: bytes, keyspace: Keyspace) -> None:
             database.restore_hash(key, value[0], deadline_ms, new=LargeHash)
     if contents.changes is not None:
         database.changes = contents.changes
+    return contents.users
 
 
-def digest(keyspace: Keyspace) -> bytes:
+def digest(keyspace: Keyspace, users: Users) -> bytes:
     """Returns a checksum of the whole state."""
     checksum = hashlib.sha256(_encoder.encode((keyspace.max_value_bytes, keyspace.clock.now_ms)))
+    if users.index:
+        checksum.update(_encoder.encode(users))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))

@@ -1,5 +1,6 @@
 """The commands on strings."""
 
+from quorate.kv.access import READ, WRITE, UsedKeys
 from quorate.kv.definition import ALWAYS, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
@@ -49,10 +50,18 @@ def mget(call: Call, *keys: bytes) -> Reply:
 
 
 @STRINGS.command(
-    "STRLEN key", "readonly fast", "The length of a value in bytes; 0 if the key does not exist."
+    "STRLEN key",
+    "readonly fast",
+    "The length of a value in bytes; 0 if the key does not exist.",
+    keys="-",
 )
 def strlen(call: Call, key: bytes) -> Reply:
     return len(string_in(call, key) or b"")
+
+
+def _key_of_set(words: list[bytes]) -> UsedKeys:
+    reads = any(word[:5].upper() in {b"GET", b"IFEQ"} for word in words[3:])
+    return [(words[1], READ | WRITE if reads else WRITE)]
 
 
 @STRINGS.command(
@@ -61,6 +70,7 @@ def strlen(call: Call, key: bytes) -> Reply:
     "Sets the value of a key: always, or only if it does not exist (NX), exists (XX) or has a "
     "certain value (IFEQ). Answers OK, or nil if it was not set; with GET, the old value.",
     value_option="GET",
+    keys=_key_of_set,
 )
 def set_(call: Call, key: bytes, value: bytes) -> Reply:
     if len(value) > call.keyspace.max_value_bytes:
@@ -121,7 +131,7 @@ def mset(call: Call, *pairs: bytes) -> Reply:
 
 @STRINGS.command(
     "APPEND key value",
-    "write denyoom",
+    "write denyoom fast",
     "Appends to the value of a key, which begins empty. Answers the new length.",
 )
 def append(call: Call, key: bytes, value: bytes) -> Reply:
@@ -184,6 +194,7 @@ def msetnx(call: Call, *pairs: bytes) -> Reply:
     "Sets the value of a key. Answers the old one, or nil.",
     level=2,
     value_option=ALWAYS,
+    keys="rw",
 )
 def getset(call: Call, key: bytes, value: bytes) -> Reply:
     old = string_in(call, key)
@@ -197,6 +208,7 @@ def getset(call: Call, key: bytes, value: bytes) -> Reply:
     "Removes a key. Answers the value that it had, or nil.",
     level=2,
     value_option=ALWAYS,
+    keys="rw",
 )
 def getdel(call: Call, key: bytes) -> Reply:
     old = string_in(call, key)
@@ -212,6 +224,7 @@ def getdel(call: Call, key: bytes) -> Reply:
     "The value of a key, or nil. The options change when it expires.",
     level=2,
     value_option=ALWAYS,
+    keys="rw",
 )
 def getex(call: Call, key: bytes) -> Reply:
     database, options = call.database, call.options

@@ -13,6 +13,7 @@ from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import Call, Keyspace
 from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
 from quorate.kv.requests import Transaction
+from quorate.kv.users import User
 from quorate.kv.values import String
 
 MAX_REPLY_BYTES = 32 * 1024 * 1024
@@ -61,6 +62,15 @@ def is_valid(transaction: Transaction, keyspace: Keyspace, level: int) -> bool:
         words and words[0] in TRANSACTED and TRANSACTED[words[0]].level <= level
         for _, words in transaction.calls
     )
+
+
+def check(transaction: Transaction, user: User) -> None:
+    """Raises `DeniedError` unless a user may do all of a valid transaction."""
+    for watched in transaction.watched:
+        user.check_watched(watched.key)
+    for _, words in transaction.calls:
+        if words[0] in COMMANDS:
+            user.check(COMMANDS[words[0]], words)
 
 
 def is_outdated(transaction: Transaction, keyspace: Keyspace) -> bool:

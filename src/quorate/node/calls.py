@@ -11,6 +11,8 @@ A client whose call has timed out sends the same write again, while the first su
 be on a slow line. The new call waits for that submission instead of adding another one.
 """
 
+import msgspec
+
 from quorate.codec.batch import (
     Operation,
     OperationResult,
@@ -18,10 +20,14 @@ from quorate.codec.batch import (
     Submission,
     SubmissionOutcomes,
 )
+from quorate.kv.writes import other_encoding
 from quorate.node.connection import Slot
 from quorate.node.limits import NodeLimits
+from quorate.node.requests import Call
 from quorate.node.results import UNKNOWN, encode_call_result
 from quorate.replica.outcomes import Completed
+
+_MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
 
 
 class PendingCall:
@@ -30,15 +36,17 @@ class PendingCall:
     Attributes:
         slot: gets the reply.
         operation: to submit.
+        has_two_encodings: see `Call`; False once both were tried.
         submissions: how many submissions may have put it into a log.
         ticket: of the submission under way; 0 if there is none.
     """
 
-    __slots__ = ("operation", "slot", "submissions", "ticket")
+    __slots__ = ("has_two_encodings", "operation", "slot", "submissions", "ticket")
 
-    def __init__(self, slot: Slot, operation: Operation) -> None:
+    def __init__(self, slot: Slot, call: Call) -> None:
         self.slot = slot
-        self.operation = operation
+        self.operation = call.operation
+        self.has_two_encodings = call.has_two_encodings
         self.submissions = 0
         self.ticket = 0
 
@@ -81,6 +89,14 @@ class Calls:
     def completed(self, outcome: Completed, _now: int) -> None:
         """Answers a call with the result of its submission."""
         call = self._take(outcome.ticket)
+        if call.has_two_encodings and outcome.result == _MISMATCH:
+            # The number is used, so this executes nothing. It can only find the stored reply.
+            assert isinstance(call.operation, Submission)
+            commands = (other_encoding(call.operation.commands[0]),)
+            call.operation = msgspec.structs.replace(call.operation, commands=commands)
+            call.has_two_encodings = False
+            self._submit_again(call)
+            return
         in_doubt = call.submissions > 1 and _describes_one_submission(outcome.result)
         reply = encode_call_result(outcome.result, call.slot.protocol)
         self._settle(call, UNKNOWN if in_doubt else reply)

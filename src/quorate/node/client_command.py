@@ -6,6 +6,7 @@ from functools import partial
 from quorate.kv.errors import CommandError
 from quorate.kv.help import help_on
 from quorate.kv.replies import OK, Reply
+from quorate.kv.users import Users
 from quorate.node.commands import Arguments
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ALL_REQUESTS, ConnectionState
@@ -48,16 +49,18 @@ class ClientCommand:
     Args:
         connection: where it came from.
         clients: all connections of the node, by id.
+        users: that the node knows.
         now: the present time, in microseconds.
 
     Attributes:
         killed: the connections to end.
     """
 
-    def __init__(self, connection: Connection, clients: Clients, now: int) -> None:
+    def __init__(self, connection: Connection, clients: Clients, users: Users, now: int) -> None:
         self.killed: list[int] = []
         self._connection = connection
         self._clients = clients
+        self._users = users
         self._now = now
 
     def execute(self, words: Arguments) -> Reply:
@@ -71,9 +74,11 @@ class ClientCommand:
             case b"ID":
                 return self._connection.id
             case b"INFO":
-                return self._describe(self._connection)
+                return describe_client(self._connection, self._now) + "\n"
             case b"LIST":
-                return "".join(map(self._describe, self._listed(arguments)))
+                return "".join(
+                    describe_client(each, self._now) + "\n" for each in self._listed(arguments)
+                )
             case b"KILL" if len(arguments) == 1:
                 if not self._kill(partial(_has_address, 0, arguments[0])):
                     raise CommandError("No such client")
@@ -90,31 +95,6 @@ class ClientCommand:
                 return OK
             case _:
                 return _set(self._connection.state, subcommand, words)
-
-    def _describe(self, client: Connection) -> str:
-        state, transactions = client.state, client.state.transactions
-        fields: dict[str, int | str] = {
-            "id": client.id,
-            "addr": client.addresses[0],
-            "laddr": client.addresses[1],
-            "name": state.name.decode(),
-            "age": (self._now - client.opened_at) // 1_000_000,
-            "idle": (self._now - client.active_at) // 1_000_000,
-            "flags": "x" if transactions.queue is not None else "N",
-            "db": state.database or 0,
-            "sub": 0,
-            "psub": 0,
-            "multi": -1 if transactions.queue is None else transactions.length,
-            "watch": len(transactions.watched),
-            "qbuf": client.parser.kept_bytes,
-            "omem": client.output_bytes,
-            "cmd": client.command,
-            "user": "default",
-            "resp": state.protocol,
-            "lib-name": state.library.decode(),
-            "lib-ver": state.library_version.decode(),
-        }
-        return " ".join(f"{name}={value}" for name, value in fields.items()) + "\n"
 
     def _listed(self, options: Arguments) -> Iterator[Connection]:
         """Yields the clients that `CLIENT LIST` shows."""
@@ -148,8 +128,8 @@ class ClientCommand:
                     pass
                 case b"TYPE":
                     return 0
-                case b"USER" if value == b"default":
-                    pass
+                case b"USER" if value in self._users.by_name:
+                    tests.append(partial(_has_user, value))
                 case b"USER":
                     raise CommandError(f"No such user '{printable(value)}'")
                 case b"SKIPME" if value.upper() in {b"YES", b"NO"}:
@@ -163,6 +143,37 @@ class ClientCommand:
     def _kill(self, is_meant: Callable[[Connection], bool]) -> int:
         self.killed = [client.id for client in self._clients.values() if is_meant(client)]
         return len(self.killed)
+
+
+def describe_client(client: Connection, now: int) -> str:
+    """Returns the line of `CLIENT LIST`."""
+    state, transactions = client.state, client.state.transactions
+    fields: dict[str, int | str] = {
+        "id": client.id,
+        "addr": client.addresses[0],
+        "laddr": client.addresses[1],
+        "name": state.name.decode(),
+        "age": (now - client.opened_at) // 1_000_000,
+        "idle": (now - client.active_at) // 1_000_000,
+        "flags": "x" if transactions.queue is not None else "N",
+        "db": state.database or 0,
+        "sub": 0,
+        "psub": 0,
+        "multi": -1 if transactions.queue is None else transactions.length,
+        "watch": len(transactions.watched),
+        "qbuf": client.parser.kept_bytes,
+        "omem": client.output_bytes,
+        "cmd": client.command,
+        "user": state.user_name.decode(errors="replace"),
+        "resp": state.protocol,
+        "lib-name": state.library.decode(),
+        "lib-ver": state.library_version.decode(),
+    }
+    return " ".join(f"{name}={value}" for name, value in fields.items())
+
+
+def _has_user(name: bytes, client: Connection) -> bool:
+    return client.state.user_name == name
 
 
 def _has_id(number: int, client: Connection) -> bool:

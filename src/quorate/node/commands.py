@@ -7,16 +7,17 @@ clients match on it. Commands about the connection itself (HELLO, CLIENT, ...) a
 """
 
 from quorate.codec.batch import OpenSession, Submission
-from quorate.kv import catalogue, level1
+from quorate.kv import catalogue
 from quorate.kv.definition import ALWAYS, Command, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
-from quorate.kv.requests import Request as LoggedRequest
 from quorate.kv.requests import Transaction, Watched, encode_request
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
+from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
+from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
@@ -26,29 +27,63 @@ from quorate.wire.resp_limits import RefusedRequest
 Arguments = list[bytes]
 
 CONNECTION = Family("connection")
-CONNECTION.add("AUTH [username] password", "noscript fast", "Checks a password; there is none.")
-CONNECTION.add("CLIENT subcommand [argument ...]", "admin noscript", "Settings of the connection.")
+CONNECTION.add("AUTH [username] password", "noscript fast no_auth", "Logs in.")
+CONNECTION.add(
+    "CLIENT subcommand [argument ...]",
+    "admin noscript",
+    "Settings of the connection.",
+    subcommands={
+        "getname help id info no-touch reply setinfo setname": "connection",
+        "kill list no-evict unpause": "admin connection",
+    },
+)
 CONNECTION.add("ECHO message", "fast", "Answers its argument.")
-CONNECTION.add("HELLO [protover ...]", "noscript fast", "Chooses the version of the protocol.")
+CONNECTION.add(
+    "HELLO [protover ...]", "noscript fast no_auth", "Chooses the version of the protocol."
+)
 CONNECTION.add("PING [message]", "fast", "Answers PONG, or its argument.")
-CONNECTION.add("QUIT", "fast noscript", "Ends the connection.")
-CONNECTION.add("RESET", "noscript loading stale fast", "Ends what was set before.")
+CONNECTION.add("QUIT", "fast noscript no_auth", "Ends the connection.")
+CONNECTION.add("RESET", "noscript loading stale fast no_auth", "Ends what was set before.")
 CONNECTION.add("SELECT index", "fast", "Chooses a database.")
 
 SERVER = Family("server")
-SERVER.add("COMMAND [subcommand ...]", "loading stale", "Describes the commands.")
-SERVER.add("CONFIG subcommand [argument ...]", "admin noscript", "Settings that clients ask for.")
-SERVER.add("BGSAVE [SCHEDULE]", "admin noscript", "Takes a snapshot in the background.")
+SERVER.add(
+    "ACL subcommand [argument ...]",
+    "admin noscript",
+    "Users and their permissions.",
+    level=USERS_LEVEL,
+    subcommands={
+        "cat genpass help whoami": "",
+        "deluser dryrun getuser list load log save setuser users": "admin",
+    },
+)
+SERVER.add(
+    "COMMAND [subcommand ...]",
+    "loading stale @connection",
+    "Describes the commands.",
+    subcommands={"count docs help info": "connection"},
+)
+SERVER.add(
+    "CONFIG subcommand [argument ...]",
+    "admin noscript",
+    "Settings that clients ask for.",
+    subcommands={"get resetstat rewrite set": "admin", "help": ""},
+)
+SERVER.add("BGSAVE [SCHEDULE]", "admin noscript @quorate", "Takes a snapshot in the background.")
 SERVER.add("DEBUG subcommand [argument ...]", "admin noscript", "SLEEP blocks the node, for tests.")
-SERVER.add("INFO [section ...]", "loading stale", "Information on this node.")
-SERVER.add("LASTSAVE", "loading stale fast", "The date of the last snapshot.")
-SERVER.add("ROLE", "noscript loading stale fast", "Every node takes writes: master.")
+SERVER.add("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
+SERVER.add("LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot.")
+SERVER.add(
+    "ROLE", "noscript loading stale fast @admin @dangerous", "Every node takes writes: master."
+)
 SERVER.add(
     "SENTINEL subcommand [argument ...]", "admin loading stale", "Names this node as the master."
 )
 SERVER.add("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")
 SERVER.add("TIME", "loading stale fast", "The date, in seconds since 1970 and microseconds.")
-SERVER.add("WAIT numreplicas timeout", "noscript", "How many other nodes have each write.")
+SERVER.add(
+    "WAIT numreplicas timeout", "noscript @connection", "How many other nodes have each write."
+)
 
 TRANSACTIONS = Family("transactions")
 TRANSACTIONS.add("DISCARD", "noscript loading stale fast", "Drops a transaction.")
@@ -59,6 +94,7 @@ TRANSACTIONS.add(
     "WATCH key [key ...]",
     "noscript loading stale fast",
     "Lets EXEC execute nothing if a key has changed.",
+    keys="-",
 )
 
 QUORATE = Family("quorate")
@@ -67,7 +103,9 @@ QUORATE.add(
 )
 QUORATE.add("QUORATE.SESSION", "write", "Opens a session.")
 QUORATE.add(
-    "QUORATE.ASK member command [argument ...]", "admin noscript", "Asks another member a command."
+    "QUORATE.ASK member command [argument ...]",
+    "admin noscript @quorate",
+    "Asks another member a command.",
 )
 QUORATE.add(
     "QUORATE.EXEC watched [argument ...]",
@@ -76,8 +114,10 @@ QUORATE.add(
     level=2,
 )
 QUORATE.add("QUORATE.LEADER", "loading stale", "The leader's client address, if known.")
-QUORATE.add("QUORATE.LEVEL RAISE", "admin noscript", "Raises the level of the cluster.")
-QUORATE.add("QUORATE.MEMBER subcommand [argument ...]", "admin noscript", "Changes the members.")
+QUORATE.add("QUORATE.LEVEL RAISE", "admin noscript @quorate", "Raises the level of the cluster.")
+QUORATE.add(
+    "QUORATE.MEMBER subcommand [argument ...]", "admin noscript @quorate", "Changes the members."
+)
 QUORATE.add(
     "QUORATE.READ key [key ...]",
     "readonly",
@@ -85,8 +125,10 @@ QUORATE.add(
     level=2,
 )
 QUORATE.add("QUORATE.SERVERS", "loading stale", "The members' client addresses.")
-QUORATE.add("QUORATE.SNAPSHOT", "admin noscript", "Lets this node take a snapshot.")
-QUORATE.add("QUORATE.STATUS", "loading stale", "The state of this node as JSON.")
+QUORATE.add("QUORATE.SNAPSHOT", "admin noscript @quorate", "Lets this node take a snapshot.")
+QUORATE.add(
+    "QUORATE.STATUS", "loading stale @admin @dangerous @quorate", "The state of this node as JSON."
+)
 
 COMMANDS: dict[bytes, Command] = dict(
     sorted(
@@ -201,27 +243,32 @@ class Parser:
             if not is_plain or size > self._shortest_limit:
                 self._check(command, words, size)
             if command.is_write:
-                encoded = _encode(command, words, database)
+                encoded = encode_write(command, words, database, state.user)
                 if is_plain and command.value_option != ALWAYS:
                     return Write(encoded)
                 return Write(encoded, _length_of_returned(command, words, database))
-            query = Query(command, words, database, self._max_reply_bytes)
+            query = Query(command, words, database, self._max_reply_bytes, state.user)
             return Read(query, is_slow=command.is_slow)
         match command.name:
             case "once":
                 return self._once(words, state, size)
             case "quorate.session":
-                return Call(OpenSession())
+                return Call(OpenSession(_session_owner(state)))
             case "quorate.ask":
-                return self._ask(words)
+                return self._ask(words, state)
             case "quorate.exec":
                 return Write(*self._transaction(words, state))
             case "quorate.read":
                 self._check_sizes(command, words)
                 database = state.chosen_database(databases_at(self.level))
-                read_words = [b"READ", *words[1:]]
                 return Read(
-                    Query(INTERNAL.commands[b"READ"], read_words, database, self._max_reply_bytes)
+                    Query(
+                        INTERNAL.commands[b"GET"],
+                        words,
+                        database,
+                        self._max_reply_bytes,
+                        state.user,
+                    )
                 )
             case _:
                 return None
@@ -262,7 +309,8 @@ class Parser:
         changes_replies = command.name == "hello" or (
             command.name == "client" and words[1].upper() == b"REPLY"
         )
-        if changes_replies or command.group == "quorate":
+        changes_users = command.name == "acl" and words[1].upper() in {b"DELUSER", b"SETUSER"}
+        if changes_replies or changes_users or command.group == "quorate":
             raise CommandError("Command not allowed inside a transaction")
         most = self._limits.transaction_local_commands
         if earlier >= most:
@@ -270,25 +318,31 @@ class Parser:
                 f"transaction has more than {most} commands about the connection or the server"
             )
 
-    def _transacted(self, words: Arguments, database: int) -> Command:
+    def _transacted(self, words: Arguments, database: int | None) -> Command:
         """Returns the command of a call in `QUORATE.EXEC` on this database."""
         command = find_command(words, self.level)
         command.syntax.check_length(words)
         if words[0] not in TRANSACTED:
             raise CommandError("Command not allowed inside a transaction")
-        if command.name == "select" and words[1] != b"%d" % database:
+        if command.name == "select" and database is not None and words[1] != b"%d" % database:
             raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
         return command
 
     def _transaction(self, words: Arguments, state: ConnectionState) -> tuple[bytes, Query | None]:
-        """Returns what `QUORATE.EXEC` puts into the log, and a query for the length of its reply.
+        """Returns `QUORATE.EXEC` for the log, and a query for the length of its reply."""
+        database = state.chosen_database(databases_at(self.level))
+        transaction = self.transaction(words, database, state.user)
+        return encode_request(transaction), length_of_reply(transaction.calls)
+
+    def transaction(self, words: Arguments, database: int | None, user: str) -> Transaction:
+        """Parses `QUORATE.EXEC`.
 
         Args:
             words: the number of watched keys; for each of them an index, 1 or 0 for whether it
                 existed, and the key; then for each command the number of its words, and the words.
-            state: of the connection.
+            database: of the connection; None if it does not matter.
+            user: the id of the sender.
         """
-        database = state.chosen_database(databases_at(self.level))
         rest = iter(words[1:])
         watched: list[Watched] = []
         calls: list[tuple[int, Arguments]] = []
@@ -296,10 +350,10 @@ class Parser:
             for _ in range(_number(next(rest), "watched", least=0)):
                 index = _number(next(rest), "index", least=0)
                 existed = _number(next(rest), "existed", least=0) > 0
-                watched.append(Watched(database, next(rest), index, existed))
+                watched.append(Watched(database or 0, next(rest), index, existed))
             for length in rest:
                 count = _number(length, "the number of words", least=1)
-                calls.append((database, [next(rest) for _ in range(min(count, len(words)))]))
+                calls.append((database or 0, [next(rest) for _ in range(min(count, len(words)))]))
         except StopIteration:
             raise CommandError("QUORATE.EXEC ends in the middle of a command") from None
         most = self._limits.transaction_commands
@@ -307,11 +361,11 @@ class Parser:
             raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
         for _, call in calls:
             self._check_sizes(self._transacted(call, database), call)
-        return encode_request(Transaction("", watched, calls)), length_of_reply(calls)
+        return Transaction(user, watched, calls)
 
     def _check(self, command: Command, words: Arguments, size: int) -> None:
         """Checks the options of a command on the data, and the sizes of its arguments."""
-        if self.level == 1 and _is_set_with_options(words):
+        if self.level == 1 and is_set_with_options(words):
             raise CommandError("syntax error")
         if len(words) != command.syntax.plain_length:
             command.syntax.parse(words)
@@ -343,15 +397,20 @@ class Parser:
         if command.name == "quorate.exec":
             command.syntax.check_length(write)
             encoded, returned = self._transaction(write, state)
-            return Call(Submission(session, acked, seq, (encoded,)), returned)
-        if not command.is_write:
+        elif command.is_write:
+            self._check(command, write, size)
+            encoded = encode_write(command, write, database, state.user)
+            returned = _length_of_returned(command, write, database)
+        else:
             raise CommandError(f"ONCE takes a write command; '{printable(words[4])}' is none")
-        self._check(command, write, size)
-        encoded = _encode(command, write, database)
-        submission = Submission(session, acked, seq, (encoded,))
-        return Call(submission, _length_of_returned(command, write, database))
+        if seq <= acked and self.level >= USERS_LEVEL:
+            encoded, returned = b"", None  # never executed, and not checked for permissions
+        submission = Submission(session, acked, seq, (encoded,), _session_owner(state))
+        return Call(
+            submission, returned, state.login is not None and state.login.user == DEFAULT_ID
+        )
 
-    def _ask(self, words: Arguments) -> Question:
+    def _ask(self, words: Arguments, state: ConnectionState) -> Question:
         member = _number(words[1], "member", least=1)
         question = words[2:]
         command = find_command(question, self.level)
@@ -361,20 +420,13 @@ class Parser:
                 "only QUORATE.LEVEL, QUORATE.MEMBER and QUORATE.STATUS are passed on, not "
                 f"'{printable(words[2])}'"
             )
-        return Question(member, tuple(words[2:]))
+        login = None if state.login is None else (state.login.name, state.login.password)
+        return Question(member, tuple(words[2:]), login)
 
 
-def _is_set_with_options(words: Arguments) -> bool:
-    return len(words) > 3 and words[0] == b"SET"
-
-
-def _encode(command: Command, words: Arguments, database: int) -> bytes:
-    """Encodes a write for the log."""
-    if command.level > 1 or database > 0 or _is_set_with_options(words):
-        return encode_request(LoggedRequest(database, "", words))
-    # The same bytes at every level: a client may repeat a write after the level was raised, and its
-    # session knows the write by them.
-    return level1.encode_command(words)
+def _session_owner(state: ConnectionState) -> int:
+    """Returns `OpenSession.owner` for the user of a connection."""
+    return -int(state.user) if state.user else 0
 
 
 def _length_of_returned(command: Command, words: Arguments, database: int) -> Query | None:

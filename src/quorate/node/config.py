@@ -70,6 +70,8 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     present = settings.get(shown.lower())
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
+    if shown.lower() == "requirepass" and value:
+        raise CommandError("set a password with ACL SETUSER default resetpass >PASSWORD")
     if printable(value).lower() != present:
         raise CommandError(
             f"CONFIG SET failed (possibly related to argument '{shown}') - it is '{present}'; "

@@ -89,6 +89,13 @@ class Connection:
         reserved_bytes: for replies to reads that run with writes, since then.
         is_incomplete: whether only the beginning of a request has arrived.
         awaited: while this has no reply, later requests are not looked at.
+        hold: while this is not 0, neither; see `holds`.
+        held_since: since when the unread requests have waited for the users; None if they have not.
+        has_present_users: whether the node knows all changes of users before the unread requests.
+        has_changed_users: whether its last request has changed users.
+        login_since: since when the next request, a login, has waited after failed ones.
+        may_log_in: whether that login has waited long enough.
+        refusals: how many of its requests were refused.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
     """
@@ -119,6 +126,13 @@ class Connection:
         self.is_writable = True
         self.is_incomplete = False
         self.awaited: Slot | None = None
+        self.hold = 0
+        self.held_since: int | None = None
+        self.has_present_users = False
+        self.has_changed_users = False
+        self.login_since: int | None = None
+        self.may_log_in = False
+        self.refusals = 0
         self.closing = False
         self.is_gone = False
         self._limits = limits
@@ -134,7 +148,9 @@ class Connection:
     @property
     def is_full(self) -> bool:
         """Whether no more requests should be looked at for now."""
-        if not self.is_writable or (self.awaited is not None and self.awaited.reply is None):
+        if not self.is_writable or self.hold:
+            return True
+        if self.awaited is not None and self.awaited.reply is None:
             return True
         if self._output_bytes > 0 and (
             self._output_bytes >= self._limits.connection_output_bytes

@@ -7,11 +7,32 @@ refused, until the client ends that state.
 """
 
 from quorate.kv.errors import CommandError
+from quorate.kv.users import ANONYMOUS, DEFAULT_NAME
 from quorate.node.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
 
 ALL_REQUESTS = -1
 """As `muted_requests`: the present request and all later ones."""
+
+
+class Login:
+    """What a client has logged in with.
+
+    Attributes:
+        user: the id of the user.
+        name: of the user.
+        password: to check the login again, and to pass questions on to other members.
+        is_final: whether it outlasts changes of the password, as in Redis. Not so before it is
+            confirmed, nor for `default` while any password will do.
+        is_revoked: whether it has turned out to be wrong. The connection ends.
+    """
+
+    def __init__(self, user: str, name: bytes, password: bytes) -> None:
+        self.user = user
+        self.name = name
+        self.password = password
+        self.is_final = False
+        self.is_revoked = False
 
 
 class ConnectionState:
@@ -25,6 +46,9 @@ class ConnectionState:
         muted_requests: how many requests get no reply, from the present one on.
         transactions: the open one, and the watched keys.
         database: the number of the chosen one; None after one was chosen that does not exist.
+        login: None without one.
+        user: the id that requests carry; `ANONYMOUS` until a login is confirmed.
+        is_trusted: whether commands on the data are known to need no check by this node.
     """
 
     def __init__(self) -> None:
@@ -35,6 +59,17 @@ class ConnectionState:
         self.muted_requests = 0
         self.transactions = TransactionState()
         self.database: int | None = 0
+        self.login: Login | None = None
+        self.user: str = ANONYMOUS
+        self.is_trusted = False
+
+    def log_in(self, login: Login) -> None:
+        """Takes in a login that is not confirmed yet."""
+        self.login, self.user, self.is_trusted = login, ANONYMOUS, False
+
+    @property
+    def user_name(self) -> bytes:
+        return DEFAULT_NAME if self.login is None else self.login.name
 
     def chosen_database(self, databases: int) -> int:
         """Returns the number of the database. Refuses a command on keys while none is chosen.

@@ -15,19 +15,25 @@ from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply, Reply
+from quorate.node.acl_command import change_users
+from quorate.node.admin_setter import AdminSetter
+from quorate.node.audit import audit_lines
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.debug import parse_sleep_us
+from quorate.node.guard import Guard
+from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
 from quorate.node.local_commands import LocalCommands
+from quorate.node.logins import MAX_LOGIN_BYTES
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
 from quorate.node.request_sizes import pending_bytes
-from quorate.node.requests import Request
+from quorate.node.requests import Question, Request
 from quorate.node.transactions import QUEUED, Queue
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
@@ -37,6 +43,7 @@ from quorate.wire.resp_limits import LargeRequestLimits
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
 
 _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
+_TOO_LARGE_FOR_STRANGERS = encode_error("NOAUTH", "Authentication required.")
 
 
 class Gateway:
@@ -71,6 +78,14 @@ class Gateway:
         self._connection_ids = count(1)
         self._may_read_slowly = True
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
+        self._logins = commands.logins
+        self._known = commands.logins.known
+        self._checked_users = self._known.users  # by which the connections were last checked
+        self._holds = Holds(replica, self._active)
+        self._guard = Guard(self._logins, self._holds, self._parser, replica.raft, limits)
+        self._admin_setter = AdminSetter(self._known, self._pending, limits, self._memory)
+        self._newcomers: OrderedDict[int, Connection] = OrderedDict()  # may not have logged in
+        self._audit: list[str] = []
 
     # ------------------------------------------------------------------ connections
 
@@ -82,7 +97,8 @@ class Gateway:
     def open_connection(self, addresses: tuple[str, str] = ("", ""), now: int = 0) -> int:
         """Adds a client; returns the id of its connection.
 
-        Above the limit on connections the client gets an error, and its connection ends.
+        Above the limit on connections the client gets an error, and its connection ends, unless it
+        can take the place of one that has not logged in.
 
         Args:
             addresses: of the client, and the one that it has connected to.
@@ -92,13 +108,24 @@ class Gateway:
         connection = Connection(
             next(self._connection_ids), self._limits, self._memory, addresses, now
         )
-        if len(self._connections) >= self._limits.max_connections:
+        if len(self._connections) >= self._limits.max_connections and not self._evict_stranger():
             connection.answer(_TOO_MANY_CONNECTIONS)
             connection.closing = True
+        elif not self._known.users.is_open:
+            self._newcomers[connection.id] = connection
         connection.parser.large_limits = self._large_limits
         self._connections[connection.id] = connection
         self._active[connection.id] = connection
         return connection.id
+
+    def _evict_stranger(self) -> bool:
+        """Ends the oldest connection without a login; returns whether there was one."""
+        while self._newcomers:
+            _, connection = self._newcomers.popitem(last=False)
+            if self._logins.is_stranger(connection.state):
+                self._killed.append(connection.id)
+                return True
+        return False
 
     @property
     def _large_limits(self) -> LargeRequestLimits | None:
@@ -120,6 +147,7 @@ class Gateway:
             self._pending.is_patient = level > 1
             for connection in self._connections.values():
                 connection.parser.large_limits = self._large_limits
+                connection.state.is_trusted = False
 
     def close_connection(self, connection_id: int, now: int) -> None:
         """Removes a client that has disconnected. Requests under way may still be executed."""
@@ -128,6 +156,8 @@ class Gateway:
             self._active.pop(connection_id, None)
             self._wanting_room.pop(connection_id, None)
             self._local_calls.pop(connection_id, None)
+            self._newcomers.pop(connection_id, None)
+            self._holds.forget(connection)
             self._pending.forget(connection)
             connection.drop()
             self._memory.forget(connection_id, now)
@@ -193,6 +223,7 @@ class Gateway:
             requests = error.requests
             connection.final_reply = encode_error("ERR", str(error))
         connection.active_at = now
+        connection.has_present_users, connection.held_since = False, None
         self._statistics.commands += len(requests)
         connection.unread.extend(requests)
         self._read_requests(connection, now)
@@ -215,36 +246,58 @@ class Gateway:
         """Handles parsed requests, as many as the connection's limits allow."""
         self._pending.begin_chunk()
         while connection.unread and not connection.is_full:
+            words = connection.unread.popleft()
             try:
-                self._read_request(connection, connection.unread.popleft(), now)
+                self._read_request(connection, words, now)
             except CommandError as error:
                 connection.answer(encode_error(error.code, error.text))
+                self._guard.count_refusal(connection, now)
+            else:
+                if connection.hold:
+                    connection.unread.appendleft(words)
+                    break
+                if not connection.state.is_trusted and self._logins.is_stranger(connection.state):
+                    self._guard.count_refusal(connection, now)  # such as `RESET` without end
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.size
         if kept_bytes or connection.is_incomplete:
             connection.is_incomplete = kept_bytes > 0
             self._memory.set_incomplete(connection.id, kept_bytes, now)
+            is_large = kept_bytes > MAX_LOGIN_BYTES and not connection.unread
+            if is_large and self._logins.is_stranger(connection.state):
+                connection.final_reply = _TOO_LARGE_FOR_STRANGERS
         final_reply = connection.final_reply
         if final_reply is not None and not connection.unread and not connection.closing:
             connection.answer(final_reply)
             connection.closing = True
 
     def _read_request(self, connection: Connection, arguments: list[bytes], now: int) -> None:
+        """Handles a request, unless the guard holds its connection."""
         state = connection.state
         queue = state.transactions.queue
         if queue is not None and queue.takes(arguments):
-            connection.answer(self._queue(arguments, state))
+            self._queue(connection, arguments, now)
             return
         command = find_command(arguments, self._parser.level)
         connection.command = command.name
+        if not (state.is_trusted and command.run is not None):
+            if not self._guard.admits(connection, command, arguments, now):
+                return
+            if command.name == "acl" and connection.has_changed_users:
+                self._change_users(connection, command, arguments, now)
+                return
         size = pending_bytes(arguments)
         request = self._parser.parse(command, arguments, state, size)
         is_watch = False
         if request is None and command.name in {"exec", "watch"}:
             size += state.transactions.size
             is_watch = command.name == "watch"
-            request = self._watch(arguments, state) if is_watch else state.transactions.take_write()
+            request = (
+                self._watch(arguments, state)
+                if is_watch
+                else state.transactions.take_write(state.user)
+            )
             if request is not None and queue is not None and queue.has_local_part:
                 self._add_with_local_part(connection, request, queue, size=size, now=now)
                 return
@@ -254,6 +307,8 @@ class Gateway:
             self._pending.add(connection, request, size=size, now=now)
             if is_watch:  # what it finds belongs to the `EXEC` behind it
                 connection.awaited = connection.last_slot
+            elif type(request) is Question:
+                self._audit += audit_lines(connection, command, arguments)
             return
         connection.answer(self._execute_local(command, arguments, connection, now))
 
@@ -271,10 +326,12 @@ class Gateway:
             arguments,
             connection,
             now,
-            level=self._parser.level,
+            parser=self._parser,
             clients=self._connections,
         )
         self._killed += answer.killed
+        if "admin" in command.flags:
+            self._audit += audit_lines(connection, command, arguments)
         if answer.closes:
             connection.unread.clear()
             connection.closing = True
@@ -301,25 +358,29 @@ class Gateway:
             calls.finish(execute, self._limits.connection_output_bytes)
 
     def _execute_queued(self, connection: Connection, now: int, words: list[bytes]) -> bytes:
-        return self._execute_local(find_command(words, self.level), words, connection, now)
+        command = find_command(words, self.level)
+        self._guard.check(connection, command, words, now)
+        return self._execute_local(command, words, connection, now)
 
     def _watch(self, words: list[bytes], state: ConnectionState) -> Request | None:
         """Returns the read of a `WATCH`; None if it is refused."""
         level, transactions = self._parser.level, state.transactions
         if level == 1 or transactions.queue is not None:
             return None
-        return transactions.watch(state.chosen_database(databases_at(level)), words)
+        return transactions.watch(state.chosen_database(databases_at(level)), words, state.user)
 
-    def _queue(self, words: list[bytes], state: ConnectionState) -> bytes:
-        """Adds a command to the open transaction; returns the reply."""
+    def _queue(self, connection: Connection, words: list[bytes], now: int) -> None:
+        """Adds a command to the open transaction."""
+        state = connection.state
         transactions, size = state.transactions, pending_bytes(words)
         try:
             self._parser.check_transacted(words, state, transactions.size + size)
         except CommandError:
             transactions.abort()
             raise
-        transactions.add(state.database, words, size)
-        return QUEUED
+        if self._guard.admits(connection, find_command(words, self.level), words, now):
+            transactions.add(state.database, words, size)
+            connection.answer(QUEUED)
 
     def _length(self, query: Query) -> int:
         """Returns the length of the value that a write will answer with, as far as is known.
@@ -329,6 +390,35 @@ class Gateway:
         """
         length = self._replica.query(query)
         return length if isinstance(length, int) else 0  # a value of another type
+
+    # ------------------------------------------------------------------ users
+
+    def _change_users(
+        self, connection: Connection, command: Command, words: list[bytes], now: int
+    ) -> None:
+        """Begins `ACL SETUSER` or `DELUSER`. Later requests are checked when it has its reply."""
+        write = change_users(words, connection.state.user, self._known)
+        self._audit += audit_lines(connection, command, words)
+        self._pending.add(connection, write, size=pending_bytes(words), now=now)
+        connection.awaited = connection.last_slot
+
+    def _follow_users(self, ready: GatewayReady, now: int, *, can_submit: bool) -> None:
+        """Takes in changes of the users, and ends the connections that have lost their login."""
+        known = self._known
+        changed = known.refresh()
+        if changed is not None:
+            ready.users = changed
+        if known.admin_change is not None:
+            self._audit += self._admin_setter.advance(now, level=self.level, can_submit=can_submit)
+        if known.users is self._checked_users:
+            return
+        self._checked_users = known.users
+        for connection in self._connections.values():
+            state = connection.state
+            state.is_trusted = False
+            self._logins.review(state, is_confirmed=False)
+            if state.login is not None and state.login.is_revoked:
+                self.finish_connection(connection.id)
 
     # ------------------------------------------------------------------ the driver's turn
 
@@ -340,7 +430,11 @@ class Gateway:
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
-        self._pending.take_report(report, now)
+        if report.ticket < 0:
+            self._known.mark_caught_up()
+            self._holds.read_ready(report.ticket)
+        else:
+            self._pending.take_report(report, now)
 
     def question_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
@@ -369,6 +463,9 @@ class Gateway:
         Returns:
             Whether the replica got new reads.
         """
+        self._guard.refusal = refusal
+        self._follow_users(ready, now, can_submit=can_submit)
+        self._holds.release_due(now)
         if self._local_calls:
             self._finish_transactions(now)
         if self._is_quiet(now, can_submit=can_submit):
@@ -386,13 +483,17 @@ class Gateway:
         self._pass_on_questions(ready)
         if self._sleep_us:
             ready.sleep_us, self._sleep_us = ready.sleep_us + self._sleep_us, 0
-        return self._pending.submit(now, can_submit=can_submit)
+        if self._audit:
+            ready.audit, self._audit = (*ready.audit, *self._audit), []
+        has_reads, self._holds.has_new_reads = self._holds.has_new_reads, False
+        return self._pending.submit(now, can_submit=can_submit) or has_reads
 
     def deadline(self, now: int) -> int | None:
         """Returns when `advance` has something to do; at once if a connection can make progress."""
         if self._active or (self._wanting_room and self._memory.has_room_next_turn):
             return now
-        return earliest(self._memory.deadline(), self._pending.deadline(now))
+        due = earliest(self._memory.deadline(), self._pending.deadline(now))
+        return earliest(due, self._holds.deadline())
 
     @property
     def has_answers(self) -> bool:
@@ -404,6 +505,7 @@ class Gateway:
         return (
             not self._active
             and not self._killed
+            and not self._audit
             and not self._wanting_room
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)
@@ -496,7 +598,7 @@ class Gateway:
                 no_member = ErrorReply("ERR", f"there is no member {question.member}")
                 self.question_answered(ticket, no_member)
             else:
-                ready.questions.append((ticket, address, question.command))
+                ready.questions.append((ticket, address, question))
 
     def _answer_reads(self, connection: Connection) -> None:
         while (slot := connection.next_ready_read()) is not None and connection.room > 0:

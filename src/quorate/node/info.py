@@ -44,6 +44,9 @@ def describe(
         "Stats": {
             "total_connections_received": statistics.connections,
             "total_commands_processed": statistics.commands,
+            "acl_access_denied_auth": statistics.denials["auth"],
+            "acl_access_denied_cmd": statistics.denials["command"],
+            "acl_access_denied_key": statistics.denials["key"],
         },
         "Persistence": _persistence(status),
         "Replication": {

@@ -9,19 +9,21 @@ from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import databases_at
 from quorate.kv.replies import OK, Reply, SimpleString
-from quorate.node.client_command import ClientCommand, Clients, connection_name
-from quorate.node.commands import Arguments
+from quorate.node.acl_command import acl
+from quorate.node.client_command import ClientCommand, Clients
+from quorate.node.commands import Arguments, Parser
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ConnectionState
 from quorate.node.descriptions import describe_commands
+from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
+from quorate.node.logins import Logins
 from quorate.node.members import Members
 from quorate.node.overview import NodeView, Overview
-from quorate.node.requests import Immediate, printable
+from quorate.node.requests import Immediate
 from quorate.node.server_commands import ServerCommands
 from quorate.node.status import Statistics
 from quorate.wire.resp_reply import (
-    RespVersion,
     encode_reply,
 )
 
@@ -37,11 +39,21 @@ class LocalCommands:
         members: changes the members of the cluster.
         level: raises the level of the cluster.
         server: executes the commands about the server.
+        users: that the node knows.
+
+    Attributes:
+        logins: logs clients in.
     """
 
     def __init__(
-        self, overview: Overview, members: Members, level: ClusterLevel, server: ServerCommands
+        self,
+        overview: Overview,
+        members: Members,
+        level: ClusterLevel,
+        server: ServerCommands,
+        users: KnownUsers,
     ) -> None:
+        self.logins = Logins(users, server.statistics.denials)
         self._level = level
         self._overview = overview
         self._members = members
@@ -64,7 +76,7 @@ class LocalCommands:
         connection: Connection,
         now: int,
         *,
-        level: int,
+        parser: Parser,
         clients: Clients,
     ) -> Immediate:
         """Executes a command.
@@ -74,21 +86,29 @@ class LocalCommands:
             arguments: its name and arguments.
             connection: where it came from.
             now: the present time.
-            level: of the cluster.
+            parser: of the gateway; knows the level.
             clients: all connections of the node.
 
         Raises:
             CommandError: with the words that Redis uses.
         """
+        level = parser.level
         if command.name == "command":
             return Immediate(describe_commands(arguments, level, connection.state.protocol))
         killed: tuple[int, ...] = ()
         if command.name == "client":
-            call = ClientCommand(connection, clients, now)
+            call = ClientCommand(connection, clients, self.logins.known.users, now)
             reply = call.execute(arguments)
             killed = tuple(call.killed)
         elif command.name == "hello":
-            reply = _hello(arguments, connection, self._overview.info.version)
+            reply = self.logins.hello(
+                arguments, connection, now, level, self._overview.info.version
+            )
+        elif command.name == "auth":
+            reply = self.logins.auth(arguments, connection, now, level)
+        elif command.name == "acl":
+            date_ms = self._level.date_ms(now)
+            reply = acl(arguments, connection.state, self.logins, parser, now=now, date_ms=date_ms)
         elif command.group == "server" and command.name != "swapdb":
             look = partial(self._look, len(clients))
             reply = self._server.execute(command.name, arguments, look, now, level=level)
@@ -142,8 +162,6 @@ def _about_the_connection(
             return _ping(arguments)
         case "echo":
             return arguments[1]
-        case "auth":
-            return _auth(arguments)
         case "quit":
             return OK
         case "reset":
@@ -189,81 +207,3 @@ def _swapdb(arguments: Arguments, state: ConnectionState) -> Reply:
         state.database = None
         raise CommandError("DB index is out of range")
     return OK
-
-
-def _auth(arguments: Arguments) -> Reply:
-    match arguments:
-        case [_, _]:
-            raise CommandError(
-                "AUTH <password> called without any password configured for the default user. "
-                "Are you sure your configuration is correct?"
-            )
-        case [_, user, _]:
-            _check_user(user)
-            return OK
-        case _:
-            raise CommandError("syntax error")
-
-
-def _check_user(user: bytes) -> None:
-    """There is one user, as in a Redis without passwords, and any password will do for it."""
-    if user != b"default":
-        raise CommandError("invalid username-password pair or user is disabled.", code="WRONGPASS")
-
-
-def _hello(arguments: Arguments, connection: Connection, version: str) -> Reply:
-    state = connection.state
-    protocol: RespVersion = state.protocol
-    name: bytes | None = None
-    match arguments[1:]:
-        case []:
-            pass
-        case [wanted, *options]:
-            protocol = _protocol_version(wanted)
-            name, user = _hello_options(options)
-            if user is not None:
-                _check_user(user)
-    state.protocol = protocol
-    if name is not None:
-        state.name = name
-    return {
-        "server": "quorate",
-        "version": version,
-        "proto": protocol,
-        "id": connection.id,
-        "mode": "standalone",
-        "role": "master",
-        "modules": [],
-    }
-
-
-def _protocol_version(version: bytes) -> RespVersion:
-    match version:
-        case b"2":
-            return 2
-        case b"3":
-            return 3
-        case _ if _integer(version):
-            raise CommandError("unsupported protocol version", code="NOPROTO")
-        case _:
-            raise CommandError("Protocol version is not an integer or out of range")
-
-
-def _hello_options(options: Arguments) -> tuple[bytes | None, bytes | None]:
-    """The connection's name and the user, as far as they are given."""
-    name: bytes | None = None
-    user: bytes | None = None
-    position = 0
-    while position < len(options):
-        option = options[position]
-        given = len(options) - position - 1
-        match option.upper():
-            case b"SETNAME" if given >= 1:
-                name = connection_name(options[position + 1])
-                position += 2
-            case b"AUTH" if given >= 2:
-                user = options[position + 1]
-                position += 3
-            case _:
-                raise CommandError(f"Syntax error in HELLO option '{printable(option)}'")
-    return name, user

@@ -15,7 +15,9 @@ import msgspec
 
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+from quorate.kv.users import Users
 from quorate.node.gateway import Gateway
+from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
 from quorate.node.local_commands import LocalCommands
 from quorate.node.members import Members
@@ -52,6 +54,7 @@ class Node:
         now: microseconds of a monotonic clock.
         raft_state_bytes: how much Raft state the disk holds.
         service: what the node replicates.
+        users: those that it knew before this start.
 
     Attributes:
         replica: this server's copy of the table, and Raft.
@@ -73,6 +76,7 @@ class Node:
         info: NodeInfo | None = None,
         raft_state_bytes: int = 0,
         service: Service = TABLE,
+        users: Users | None = None,
     ) -> None:
         info, settings = info or NodeInfo(), settings or NodeSettings()
         node, boot = identity.node, identity.boot
@@ -124,6 +128,9 @@ class Node:
                 self.members,
                 self.level,
                 ServerCommands(self.overview, self.level, self.replica, settings.limits),
+                KnownUsers(
+                    self.replica, users, settings.admin_password, resets_admin=settings.resets_admin
+                ),
             ),
             settings.limits,
         )

@@ -157,7 +157,7 @@ class PendingRequests:
             self._unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
             self._new_reads[ticket] = request.query
         elif type(request) is Call:
-            self._unanswered[slot] = call = PendingCall(slot, request.operation)
+            self._unanswered[slot] = call = PendingCall(slot, request)
             self._calls.add(call)
         else:
             assert isinstance(request, Question)

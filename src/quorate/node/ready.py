@@ -2,6 +2,8 @@
 
 import msgspec
 
+from quorate.kv.users import Users
+from quorate.node.requests import Question
 from quorate.replica.ready import ReplicaReady
 
 
@@ -15,9 +17,11 @@ class GatewayReady(msgspec.Struct):
             sending, because it has broken the protocol.
         evicted: connections to close at once. The node has forgotten them.
         killed: the same for those that another client has ended.
-        questions: commands to pass on to other members: (ticket, client address, command). Each
+        questions: commands to pass on to other members: (ticket, client address, question). Each
             needs `question_answered`.
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
+        audit: lines for the node's log.
+        users: to save for the next start, if they have changed.
     """
 
     replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
@@ -25,8 +29,10 @@ class GatewayReady(msgspec.Struct):
     broken: list[int] = msgspec.field(default_factory=list)
     evicted: list[int] = msgspec.field(default_factory=list)
     killed: list[int] = msgspec.field(default_factory=list)
-    questions: list[tuple[int, str, tuple[bytes, ...]]] = msgspec.field(default_factory=list)
+    questions: list[tuple[int, str, Question]] = msgspec.field(default_factory=list)
     sleep_us: int = 0
+    audit: tuple[str, ...] = ()
+    users: Users | None = None
 
 
 class NodeReady(msgspec.Struct, frozen=True):

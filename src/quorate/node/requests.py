@@ -70,10 +70,12 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         operation: for the replica.
         returned: see `Write`.
+        has_two_encodings: whether the session may know the write by `writes.other_encoding`.
     """
 
     operation: Operation
     returned: Query | None = None
+    has_two_encodings: bool = False
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
@@ -82,11 +84,13 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         member: id of that member.
         command: name and arguments.
+        login: name and password of the client, if it has logged in.
     """
 
     returned: ClassVar[None] = None
     member: int
     command: tuple[bytes, ...]
+    login: tuple[bytes, bytes] | None = None
 
 
 Request = Read | Write | Call | Question

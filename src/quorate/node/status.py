@@ -1,5 +1,6 @@
 """What a node says of itself."""
 
+from collections import Counter
 from collections.abc import Callable
 
 import msgspec
@@ -161,13 +162,16 @@ class Statistics(msgspec.Struct):
     Attributes:
         connections: of clients.
         commands: that they have sent.
+        denials: refused logins and commands, by reason.
     """
 
     connections: int = 0
     commands: int = 0
+    denials: Counter[str] = msgspec.field(default_factory=Counter)
 
     def reset(self) -> None:
         """Begins again with 0."""
+        self.denials.clear()
         self.connections = self.commands = 0
 
 

@@ -102,11 +102,13 @@ class TransactionState:
 
     # ------------------------------------------------------------------ requests
 
-    def watch(self, database: int, words: list[bytes]) -> Read:
+    def watch(self, database: int, words: list[bytes], user: str) -> Read:
         """Returns the read by which `WATCH` learns how its keys are."""
         had_lost_watch, self.has_lost_watch = self.has_lost_watch, True
 
-        def note(found: Sequence[tuple[int, bool]]) -> Reply:
+        def note(found: Sequence[tuple[int, bool]] | ErrorReply) -> Reply:
+            if isinstance(found, ErrorReply):
+                return found
             self.has_lost_watch = had_lost_watch
             for key, (index, exists) in zip(words[1:], found, strict=True):
                 if (database, key) not in self.watched:
@@ -114,7 +116,7 @@ class TransactionState:
                     self.size += _WATCHED_BYTES + len(key)
             return OK
 
-        return Read(Query(INTERNAL.commands[b"WATCH"], words, database), note)
+        return Read(Query(INTERNAL.commands[b"WATCH"], words, database, user=user), note)
 
     def add(self, database: int | None, words: list[bytes], size: int) -> None:
         """Adds a command that was checked to the open transaction.
@@ -142,14 +144,25 @@ class TransactionState:
         self.size -= self.queue.size
         self.queue = Queue(is_supported=True, failure=f"{_ABORTED}.")
 
-    def take_write(self) -> Write | None:
+    def refuse(self, name: str, error: CommandError) -> CommandError:
+        """Takes in that the command of this name was not admitted; returns the error to answer."""
+        if name == "exec":
+            self.end()
+            return CommandError(f"Transaction discarded because of: {error}", code="EXECABORT")
+        if self.queue is not None:
+            self.abort()
+        elif name == "watch" and error.code != "NOAUTH":
+            self.has_lost_watch = True
+        return error
+
+    def take_write(self, user: str) -> Write | None:
         """Ends the transaction, and returns the write that executes it; None if there is none."""
         queue = self.queue
         if queue is None or queue.failure or self.has_lost_watch:
             return None
         if not queue.calls and not self.watched:
             return None
-        transaction = Transaction("", [*self.watched.values()], queue.calls)
+        transaction = Transaction(user, [*self.watched.values()], queue.calls)
         self.end()
         return Write(encode_request(transaction), length_of_reply(queue.calls))
 

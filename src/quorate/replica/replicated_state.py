@@ -105,6 +105,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._restored_head: SectionHead | None = None
 
     @property
+    def machine(self) -> object:
+        """The state machine; read-only."""
+        return self._machine
+
+    @property
     def is_restored(self) -> bool:
         """Whether `restore` has got a whole snapshot."""
         return self._is_restored

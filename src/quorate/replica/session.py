@@ -17,7 +17,7 @@ class Session(msgspec.Struct, array_like=True):
 
     Attributes:
         id: index of the entry that opened it.
-        owner: 0 for a client's session, else it identifies the node.
+        owner: as in `OpenSession`.
         incarnation: of a node's session; later sessions of the node have greater ones.
         last_active_ms: cluster time of its last operation.
         acked: no number up to this one is executed from now on.
@@ -38,7 +38,7 @@ class Session(msgspec.Struct, array_like=True):
 
     @property
     def is_ordered(self) -> bool:
-        return self.owner != 0
+        return self.owner > 0
 
     @property
     def snapshot_bytes(self) -> int:

@@ -104,7 +104,7 @@ class SessionTable:
             time_ms: time of the entry.
         """
         already_opened = index in self._sessions
-        if request.owner != 0:
+        if request.owner > 0:
             own = self._sessions.get(self._id_of_owner.get(request.owner, 0))
             if own is not None:
                 if request.incarnation < own.incarnation:
@@ -178,9 +178,9 @@ class SessionTable:
         None also if `acked` is new: the numbers up to it are excluded only once that is in the log.
         """
         session = self._sessions.get(submission.session)
-        if session is None or session.is_ordered or submission.owner or not submission.commands:
+        if session is None or session.is_ordered or session.owner != submission.owner:
             return None
-        if submission.acked > session.acked:
+        if submission.acked > session.acked or not submission.commands:
             return None
         replies: list[Outcome] = []
         for seq, command in enumerate(submission.commands, submission.first_seq):

@@ -197,6 +197,8 @@ class Clients:
 
     def carry_out(self, ready: GatewayReady) -> None:
         """Sends replies and ends connections."""
+        for line in ready.audit:
+            _log.info("%s", line)
         if ready.sleep_us:
             time.sleep(ready.sleep_us / 1e6)  # `DEBUG SLEEP` blocks the event loop on purpose
         if ready.replies or self._delayed:

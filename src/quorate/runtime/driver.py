@@ -13,11 +13,14 @@ from typing import Protocol
 
 from quorate.codec.errors import DecodeError
 from quorate.kv.replies import ErrorReply
+from quorate.kv.users import Users
 from quorate.node.node import Node
+from quorate.node.requests import Question
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.replica.ready import ReplicaReady
+from quorate.runtime.access import Access
 from quorate.runtime.ask import NoAnswerError, ask
 from quorate.runtime.batcher import Batcher
 from quorate.runtime.clients import Clients
@@ -89,6 +92,7 @@ class Driver:
         snapshots: on the disk.
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
+        save_users: stores the users for the next start.
     """
 
     def __init__(
@@ -100,6 +104,7 @@ class Driver:
         log: Log,
         snapshots: SnapshotKeeper,
         on_failure: Callable[[Exception], None] | None = None,
+        save_users: Callable[[Users], None] | None = None,
     ) -> None:
         self._node = node
         self._replica = node.replica
@@ -108,6 +113,7 @@ class Driver:
         self._log = log
         self._snapshots = snapshots
         self._on_failure = on_failure
+        self._save_users = save_users
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
         self._clients = Clients(
@@ -341,9 +347,11 @@ class Driver:
             ready = self._node.take_ready(monotonic_us(), submits=submits)
             self._send_messages(ready.replica.messages)
             replies += len(ready.clients.replies)
+            if ready.clients.users is not None and self._save_users is not None:
+                self._save_users(ready.clients.users)
             clients.carry_out(ready.clients)
-            for ticket, server, command in ready.clients.questions:
-                asking = self._loop.create_task(self._pass_on(ticket, server, command))
+            for ticket, server, question in ready.clients.questions:
+                asking = self._loop.create_task(self._pass_on(ticket, server, question))
                 self._asking.add(asking)
                 asking.add_done_callback(self._asking.discard)
             has_more = self._use_disk(ready.replica)
@@ -363,11 +371,12 @@ class Driver:
             if not future.done():
                 future.set_result(None)
 
-    async def _pass_on(self, ticket: int, server: str, command: tuple[bytes, ...]) -> None:
+    async def _pass_on(self, ticket: int, server: str, question: Question) -> None:
         """Lets another member answer a client's command."""
         reply: ReceivedReply
         try:
-            reply = await ask(server, *command, timeout_s=PASS_ON_TIMEOUT_S)
+            access = Access(*question.login or ())
+            reply = await ask(server, *question.command, timeout_s=PASS_ON_TIMEOUT_S, access=access)
         except NoAnswerError as error:
             reply = ErrorReply("TRYAGAIN", str(error))
         self._node.gateway.question_answered(ticket, reply)

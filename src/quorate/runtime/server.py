@@ -189,6 +189,7 @@ async def _run(
         settings=fit_open_files(config.settings),
         raft_state_bytes=store.raft_state_bytes,
         info=info,
+        users=store.users,
     )
     _log_address_advice(config, info, node.raft.configuration)
     links = PeerLinks(
@@ -199,7 +200,14 @@ async def _run(
         given_addresses={member.id: member.peer_address for member in config.members},
         connect_address=connect_address,
     )
-    driver = Driver(node, loop, peers=links, log=log_writer, snapshots=snapshot_worker)
+    driver = Driver(
+        node,
+        loop,
+        peers=links,
+        log=log_writer,
+        snapshots=snapshot_worker,
+        save_users=store.remember_users,
+    )
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)

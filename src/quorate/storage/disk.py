@@ -92,3 +92,16 @@ class Disk(Protocol):
     def sync_directory(self) -> None:
         """Makes the names durable. A failed sync must not be tried again."""
         ...
+
+
+def replace_file(disk: Disk, name: str, data: bytes) -> None:
+    """Writes a small file durably. After a crash it has all of the old data or all of the new."""
+    temporary = f"{name}.new"
+    if temporary in disk.names():  # a crash left it
+        disk.remove(temporary)
+    file = disk.create(temporary)
+    file.write_at(0, data)
+    file.sync()
+    file.close()
+    disk.rename(temporary, name)
+    disk.sync_directory()

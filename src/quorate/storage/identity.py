@@ -13,13 +13,12 @@ import msgspec
 from quorate.codec import crc32c
 from quorate.codec.errors import DECODER_ERRORS
 from quorate.raft.configuration import Configuration, Member, NodeId
-from quorate.storage.disk import Disk
+from quorate.storage.disk import Disk, replace_file
 from quorate.storage.errors import CorruptionError, NoDataError, UnsupportedFormatError
 
 FORMAT_VERSION = 1
 """The version of the file's format."""
 FILE_NAME = "identity.json"
-TEMPORARY_NAME = "identity.json.new"
 
 
 class Foundation(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,14 +97,7 @@ def save_identity(disk: Disk, identity: Identity) -> None:
     """Replaces the identity of the directory, durably."""
     value = _encoder.encode(identity)
     data = _encoder.encode(_Envelope(_checksum(value), msgspec.Raw(value)))
-    if TEMPORARY_NAME in disk.names():  # a crash left it
-        disk.remove(TEMPORARY_NAME)
-    file = disk.create(TEMPORARY_NAME)
-    file.write_at(0, data)
-    file.sync()
-    file.close()
-    disk.rename(TEMPORARY_NAME, FILE_NAME)
-    disk.sync_directory()
+    replace_file(disk, FILE_NAME, data)
 
 
 def load_identity(disk: Disk) -> Identity:

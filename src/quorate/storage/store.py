@@ -8,6 +8,8 @@ from typing import NoReturn, Self
 
 import msgspec
 
+from quorate.codec.errors import DecodeError
+from quorate.kv.users import Users
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.storage.disk import Disk
@@ -16,6 +18,7 @@ from quorate.storage.identity import Identity, has_identity, load_identity, save
 from quorate.storage.restart import Restart, open_log
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
 from quorate.storage.snapshots import Snapshots, named_snapshots
+from quorate.storage.users_file import load_users, save_users
 from quorate.storage.wal import WriteAheadLog
 
 
@@ -30,6 +33,7 @@ class Store:
         identity: of the directory; its `boot` includes this start.
         snapshots: the snapshots.
         warnings: what an operator should know about the state in which the data were found.
+        users: those that the node knew before this start, if it has saved any.
     """
 
     def __init__(
@@ -46,6 +50,11 @@ class Store:
         self._recovered: DurableState | None = restart.state
         self._disk = disk
         self._log = log
+        self.users: Users | None = None
+        try:
+            self.users = load_users(disk)
+        except DecodeError as error:
+            self.warnings = (*self.warnings, f"{error}: the node learns the users from its log")
 
     @staticmethod
     def initialize(
@@ -161,6 +170,10 @@ class Store:
         if identity is not self.identity:
             save_identity(self._disk, identity)
             self.identity = identity
+
+    def remember_users(self, users: Users) -> None:
+        """Stores the users for the next start."""
+        save_users(self._disk, users)
 
     def mark_outdated(self) -> NoReturn:
         """Marks the directory as outdated, so that no node starts on it again.

@@ -1,0 +1,40 @@
+"""What a command needs of a user: its categories, and the right to read or write its keys."""
+
+from collections.abc import Callable
+from typing import Final
+
+ANY: Final = 0
+"""Either right will do: the command tells only whether a key exists, or its type or length."""
+READ: Final = 1
+WRITE: Final = 2
+
+RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
+
+UsedKeys = list[tuple[bytes, int]]
+"""The keys of a call, each with the rights that it needs."""
+FindKeys = Callable[[list[bytes]], UsedKeys]
+"""Takes name and arguments of a call that has enough arguments, and may be wrong otherwise."""
+
+CATEGORIES = (
+    *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap"),
+    *("hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous"),
+    *("connection", "transaction", "scripting", "quorate"),
+)
+"""Those of Redis, and `quorate` for the administration of the cluster."""
+
+_IMPLIED = {
+    "readonly": ("read",),
+    "admin": ("admin", "dangerous"),
+    "generic": ("keyspace",),
+    "sorted-set": ("sortedset",),
+    "transactions": ("transaction",),
+    "quorate": (),  # this group has the commands of sessions too
+}
+
+
+def categories_of(traits: str) -> tuple[str, ...]:
+    """Returns the categories that follow from flags, a group, and words such as `@dangerous`."""
+    found = {each for word in traits.split() for each in _IMPLIED.get(word, [word.lstrip("@")])}
+    if "fast" not in found:
+        found.add("slow")
+    return tuple(category for category in CATEGORIES if category in found)

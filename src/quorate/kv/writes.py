@@ -1,0 +1,58 @@
+"""Writes of all levels as bytes of the log."""
+
+from typing import Final
+
+import msgspec
+
+from quorate.kv import level1
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.definition import Command
+from quorate.kv.requests import Request, Transaction, encode_request
+from quorate.kv.user_changes import UserChange
+from quorate.kv.users import ANONYMOUS, DEFAULT_ID
+
+FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
+
+decode_write: Final = msgspec.msgpack.Decoder(
+    FirstWrite | Request | Transaction | UserChange
+).decode
+
+
+def is_set_with_options(words: list[bytes]) -> bool:
+    return len(words) > 3 and words[0] == b"SET"
+
+
+def encode_write(command: Command, words: list[bytes], database: int, user: str) -> bytes:
+    """Encodes a call of a command, by the user with this id."""
+    if command.level > 1 or database > 0 or user or is_set_with_options(words):
+        return encode_request(Request(database, user, words))
+    # The same bytes at every level: a client may repeat a write after the level was raised, and its
+    # session knows the write by them.
+    return level1.encode_command(words)
+
+
+def as_request(write: FirstWrite) -> Request:
+    """Returns a write of level 1 with the words that its client sent."""
+    if isinstance(write, level1.Put):
+        words = [b"SET", write.key, write.value]
+    elif isinstance(write, level1.Append):
+        words = [b"APPEND", write.key, write.arg]
+    elif isinstance(write, level1.Delete):
+        words = [b"DEL", *write.keys]
+    else:
+        words = [b"MSET", *[word for pair in write.pairs for word in pair]]
+    return Request(0, ANONYMOUS, words)
+
+
+def other_encoding(encoded: bytes) -> bytes:
+    """Returns a write of `default` as an anonymous one, and the reverse.
+
+    Before level 4 all writes are anonymous, and a client may repeat one after the level was raised.
+    """
+    write = decode_write(encoded)
+    if not isinstance(write, (Request, Transaction)):
+        write = as_request(write)
+    user = ANONYMOUS if write.user else DEFAULT_ID
+    if isinstance(write, Transaction):
+        return encode_request(Transaction(user, write.watched, write.calls))
+    return encode_write(COMMANDS[write.words[0]], write.words, write.database, user)

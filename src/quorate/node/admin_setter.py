@@ -1,0 +1,46 @@
+"""Proposes the administrator's password of this node (`known_users`) until the cluster has it."""
+
+from quorate.kv.requests import encode_request
+from quorate.kv.users import USERS_LEVEL
+from quorate.node.client_memory import ClientMemory
+from quorate.node.connection import Connection, Slot
+from quorate.node.known_users import KnownUsers
+from quorate.node.limits import NodeLimits
+from quorate.node.pending_requests import PendingRequests
+from quorate.node.requests import Write
+from quorate.wire.resp_reply import OK
+
+
+class AdminSetter:
+    """Sends the change as the write of a client that has disconnected."""
+
+    def __init__(
+        self, known: KnownUsers, pending: PendingRequests, limits: NodeLimits, memory: ClientMemory
+    ) -> None:
+        self._known = known
+        self._pending = pending
+        self._limits = limits
+        self._memory = memory
+        self._slot: Slot | None = None
+        self._next_at = 0
+
+    def advance(self, now: int, *, level: int, can_submit: bool) -> list[str]:
+        """Proposes `admin_change` if it is time; returns lines for the node's log."""
+        change, slot = self._known.admin_change, self._slot
+        assert change is not None
+        if level < USERS_LEVEL:
+            # Commands of this level name no user. The password must not overtake them.
+            self._next_at = now + self._limits.command_timeout_us
+        elif slot is not None and slot.reply is not None:
+            self._slot = None
+            if slot.reply == OK:
+                self._known.mark_admin_set()
+        elif slot is None and can_submit and now >= self._next_at:
+            self._next_at = now + self._limits.command_timeout_us
+            connection = Connection(0, self._limits, self._memory)
+            connection.is_gone = True
+            self._pending.add(connection, Write(encode_request(change)), size=0, now=now)
+            self._slot = connection.last_slot
+            what = "and all permissions (--reset-admin)" if change.resets else "if it has none"
+            return [f"this node gives the user default its password {what}"]
+        return []

@@ -1,0 +1,36 @@
+"""The line that the node's log gets for each change of members, users or settings."""
+
+from quorate.kv.definition import Command
+from quorate.kv.user_changes import prepare_rules, shown_rule
+from quorate.node.commands import Arguments
+from quorate.node.connection import Connection
+from quorate.node.requests import printable
+
+_AUDITED = frozenset(
+    {
+        "acl|deluser",
+        "acl|setuser",
+        "config|resetstat",
+        "config|set",
+        "quorate.level",
+        "quorate.member",
+    }
+)
+_SHOWN_WORDS = 500
+
+
+def audit_lines(connection: Connection, command: Command, words: Arguments) -> list[str]:
+    """Returns the line for a call that this node has accepted, if it needs one."""
+    name = command.permission(words)[0]
+    if (printable(words[2]).lower() if name == "quorate.ask" else name) not in _AUDITED:
+        return []
+    shown = [printable(word) for word in words[:_SHOWN_WORDS]]
+    if name == "acl|setuser":
+        shown[3:] = map(shown_rule, prepare_rules(words[3:]))
+    user = _quoted(printable(connection.state.user_name))
+    return [f"user {user} at {connection.addresses[0]} sent: {' '.join(map(_quoted, shown))}"]
+
+
+def _quoted(word: str) -> str:
+    """Returns a word so that it cannot be taken for several words or lines."""
+    return word if word and word.isprintable() and not {" ", "'", '"'} & set(word) else repr(word)

@@ -1,0 +1,82 @@
+"""Slows down the logins from an address at which passwords are guessed.
+
+After some failures, a pause follows each new wrong guess, in which no login from that address is
+checked. Right ones wait too: else a guesser would not have to wait for its answer.
+
+A program with an outdated password repeats one wrong guess. That teaches it nothing, so only its
+own attempts wait, and other programs behind the same address can log in.
+"""
+
+import hashlib
+import ipaddress
+from collections import OrderedDict, deque
+from dataclasses import dataclass, field
+
+FREE_FAILURES = 5
+FIRST_PAUSE_US = 10_000
+"""It doubles with each further failure."""
+LONGEST_PAUSE_US = 1_000_000
+FORGOTTEN_AFTER_US = 60_000_000
+MAX_ADDRESSES = 10_000
+_GUESSES = 8
+"""How many wrong guesses of an address are recognised when they are repeated."""
+
+
+@dataclass(slots=True)
+class _Failures:
+    count: int = 0
+    last_at: int = 0
+    pause_us: int = 0
+    next_at: int = 0
+    guesses: deque[bytes] = field(default_factory=lambda: deque(maxlen=_GUESSES))
+
+
+class FailedLogins:
+    """The recent failures at one node. An address is `HOST:PORT`; a guess is name and password."""
+
+    def __init__(self) -> None:
+        self._by_host: OrderedDict[str, _Failures] = OrderedDict()
+
+    def earliest(self, address: str, guess: tuple[bytes, bytes], arrived_at: int) -> int:
+        """Returns when a login may be checked that has waited since `arrived_at`."""
+        failures = self._by_host.get(_host(address)) if self._by_host else None
+        if failures is None or arrived_at > failures.last_at + FORGOTTEN_AFTER_US:
+            return arrived_at
+        is_repeated = _fingerprint(guess) in failures.guesses
+        return arrived_at + failures.pause_us if is_repeated else failures.next_at
+
+    def add(self, address: str, guess: tuple[bytes, bytes], now: int) -> None:
+        """Counts a failure."""
+        host = _host(address)
+        failures = self._by_host.pop(host, None)
+        if failures is None or now > failures.last_at + FORGOTTEN_AFTER_US:
+            failures = _Failures()
+        self._by_host[host] = failures
+        if len(self._by_host) > MAX_ADDRESSES:
+            self._by_host.popitem(last=False)
+        failures.count += 1
+        failures.last_at = now
+        if failures.count >= FREE_FAILURES:
+            failures.pause_us = min(max(FIRST_PAUSE_US, 2 * failures.pause_us), LONGEST_PAUSE_US)
+        if (fingerprint := _fingerprint(guess)) not in failures.guesses:
+            failures.guesses.append(fingerprint)
+            failures.next_at = now + failures.pause_us
+
+    def accept(self, address: str, guess: tuple[bytes, bytes]) -> None:
+        """Notes that a guess is right, so that it no longer waits because it once was wrong."""
+        failures = self._by_host.get(_host(address)) if self._by_host else None
+        if failures is not None and _fingerprint(guess) in failures.guesses:
+            failures.guesses.remove(_fingerprint(guess))
+
+
+def _fingerprint(guess: tuple[bytes, bytes]) -> bytes:
+    return hashlib.sha256(b"%d %b%b" % (len(guess[0]), *guess)).digest()
+
+
+def _host(address: str) -> str:
+    """Returns the host; with IPv6 its network, in which a machine can choose any address."""
+    host = address.rpartition(":")[0]
+    if not host.startswith("["):
+        return host
+    parsed = ipaddress.IPv6Address(host[1:-1])
+    return str(parsed.ipv4_mapped or parsed.packed[:8].hex())

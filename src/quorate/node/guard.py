@@ -1,0 +1,220 @@
+"""Decides whether the next request of a client goes on, waits, or is refused.
+
+The check that counts is made where a command takes effect (`kv.machine`). This one comes first, so
+that forbidden commands reach no log. For commands about the node it is the only one.
+
+A node may be behind. So before it refuses a request or checks a login, it holds the connection
+until it has the present users, as for a read. Requests that need the cluster anyway wait as long as
+any command, and fail without a majority. All others wait briefly, and then the known users decide.
+"""
+
+from quorate.kv.definition import Command
+from quorate.kv.errors import CommandError
+from quorate.kv.users import (
+    ANONYMOUS,
+    DEFAULT_ID,
+    DEFAULT_NAME,
+    FIRST_USERS,
+    USERS_LEVEL,
+    DeniedError,
+    NoLoginError,
+    User,
+)
+from quorate.node.acl_command import CHANGES, LOOKS
+from quorate.node.commands import Arguments, Parser
+from quorate.node.connection import Connection
+from quorate.node.connection_state import Login
+from quorate.node.holds import Holds
+from quorate.node.limits import NodeLimits
+from quorate.node.logins import Logins, credentials_of
+from quorate.node.permissions import check_call
+from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.raft.server_state import ServerState
+
+BRIEF_WAIT_US = 300_000
+MAX_LOGIN_WAIT_US = 2_000_000
+"""How long a login waits for its turn after failed ones from its address."""
+
+REFUSALS_PER_S = 1_000
+"""In a cluster with users, all clients of a node together get no more errors; they wait instead."""
+FREE_REFUSALS = 10
+"""The first errors of a connection never make it wait."""
+_SECOND_US = 1_000_000
+
+_ABOUT_USERS = frozenset({"acl", "auth", "hello"})
+_OF_THE_CLUSTER = frozenset(
+    {"exec", "once", "quorate.exec", "quorate.read", "quorate.session", "watch"}
+)
+
+
+class Guard:
+    """Guards the connections of one node.
+
+    Args:
+        logins: has the users.
+        holds: lets connections wait.
+        parser: of the gateway; knows the level.
+        raft: knows whether there is a leader.
+        limits: of this node.
+
+    Attributes:
+        refusal: the answer to all requests for the cluster, if this node cannot serve any.
+    """
+
+    def __init__(
+        self, logins: Logins, holds: Holds, parser: Parser, raft: ServerState, limits: NodeLimits
+    ) -> None:
+        self.refusal: bytes | None = None
+        self._logins = logins
+        self._known = logins.known
+        self._holds = holds
+        self._parser = parser
+        self._raft = raft
+        self._limits = limits
+        self._refusals_until = 0  # when the refusals so far are paid for
+
+    def admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
+        """Returns whether a request may go on. If not, its connection is held.
+
+        Raises:
+            CommandError: it is refused.
+        """
+        state = connection.state
+        if state.is_trusted and (command.run is not None or command.name not in _ABOUT_USERS):
+            return True
+        command.syntax.check_length(words)
+        if "no_auth" in command.flags:
+            return command.name not in _ABOUT_USERS or self._admits_login(connection, words, now)
+        try:
+            return self._admits(connection, command, words, now)
+        except CommandError as error:
+            raise state.transactions.refuse(command.name, error) from None
+
+    def _admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
+        state, name = connection.state, command.permission(words)[0]
+        has_users = self._parser.level >= USERS_LEVEL
+        is_present = has_users and connection.has_present_users
+        if is_present:
+            self._logins.review(state, is_confirmed=True)
+        denial = self._denial(connection, command, words)
+        is_confirmed = state.login is None or state.user != ANONYMOUS or not has_users
+        if has_users and not is_present:
+            is_of_cluster = command.run is not None or name in _OF_THE_CLUSTER
+            is_doubtful = denial is not None or not is_confirmed
+            needs_users = name in CHANGES or name in LOOKS or (is_of_cluster and is_doubtful)
+            if needs_users and not self._logins.is_stranger(state):
+                if self._waits(connection, self._limits.command_timeout_us, now):
+                    return False
+                raise self._timed_out(is_write="write" in command.flags or name in CHANGES)
+            if (denial is not None or connection.has_changed_users) and self._waits_briefly(
+                connection, now
+            ):
+                return False
+        if denial is not None:
+            raise self._noted(denial, connection, now)
+        connection.has_changed_users = name in CHANGES
+        state.is_trusted = (
+            is_confirmed and self._user(connection).id in self._known.users.unrestricted
+        )
+        if connection.has_changed_users:
+            self._prepare_change(connection)
+        return True
+
+    def _prepare_change(self, connection: Connection) -> None:
+        """Lets a client stay logged in when it sets the first password, and see its own change."""
+        state = connection.state
+        login = state.login or Login(DEFAULT_ID, DEFAULT_NAME, b"")
+        login.is_final = True
+        state.login, state.user, state.is_trusted = login, login.user, False
+        connection.has_present_users, connection.held_since = False, None
+
+    def _admits_login(self, connection: Connection, words: Arguments, now: int) -> bool:
+        if connection.state.transactions.queue is not None:
+            return True  # it is only queued
+        guess = credentials_of(words)
+        if guess is not None:
+            since = now if connection.login_since is None else connection.login_since
+            earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
+            connection.login_since = since
+            if now < earliest <= since + MAX_LOGIN_WAIT_US:
+                self._holds.hold(connection, earliest)
+                return False
+            connection.may_log_in = earliest <= now
+        needs_users = (
+            connection.may_log_in
+            if guess is not None
+            else self._logins.is_stranger(connection.state)
+        )
+        if needs_users and self._waits_briefly(connection, now):
+            return False
+        connection.login_since = None
+        return True
+
+    # ------------------------------------------------------------------ waiting for the users
+
+    def _waits_briefly(self, connection: Connection, now: int) -> bool:
+        return self._raft.leader is not None and self._waits(connection, BRIEF_WAIT_US, now)
+
+    def _waits(self, connection: Connection, longest_us: int, now: int) -> bool:
+        """Holds a connection, unless that is of no use or its requests have waited this long."""
+        if (
+            connection.has_present_users
+            or self.refusal is not None
+            or self._parser.level < USERS_LEVEL
+        ):
+            return False
+        since = now if connection.held_since is None else connection.held_since
+        connection.held_since = since
+        if now >= since + longest_us:
+            return False
+        self._holds.hold_for_users(connection, since + longest_us)
+        return True
+
+    def _timed_out(self, *, is_write: bool) -> CommandError:
+        reply = self.refusal or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
+        code, _, text = reply[1:-2].decode().partition(" ")
+        return CommandError(text, code=code)
+
+    # ------------------------------------------------------------------ permissions
+
+    def check(self, connection: Connection, command: Command, words: Arguments, now: int) -> None:
+        """Raises `CommandError` if the known users forbid a call."""
+        denial = self._denial(connection, command, words)
+        if denial is not None:
+            raise self._noted(denial, connection, now)
+
+    def _user(self, connection: Connection) -> User:
+        login = connection.state.login
+        if login is not None and login.is_revoked:
+            raise NoLoginError
+        return self._known.users.find(ANONYMOUS if login is None else login.user)
+
+    def _denial(
+        self, connection: Connection, command: Command, words: Arguments
+    ) -> CommandError | None:
+        try:
+            user = self._user(connection)
+            if user.id not in self._known.users.unrestricted:
+                check_call(user, command, words, self._parser)
+        except (NoLoginError, DeniedError) as denial:
+            return denial
+        return None
+
+    def _noted(self, denial: CommandError, connection: Connection, now: int) -> CommandError:
+        if isinstance(denial, DeniedError):
+            reason, subject = (
+                ("command", denial.command.encode()) if denial.key is None else ("key", denial.key)
+            )
+            user = connection.state.user_name
+            self._logins.denials.add(connection, now, reason=reason, subject=subject, user=user)
+        return denial
+
+    def count_refusal(self, connection: Connection, now: int) -> None:
+        """Holds a connection if it and others have caused too many errors."""
+        connection.refusals += 1
+        if connection.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
+            return
+        cost_us = _SECOND_US // REFUSALS_PER_S
+        self._refusals_until = max(self._refusals_until, now - _SECOND_US) + cost_us
+        if self._refusals_until > now:
+            self._holds.hold(connection, self._refusals_until)

@@ -1,0 +1,74 @@
+"""Connections that wait before their next request is looked at: for a time, or for a read index."""
+
+import heapq
+
+from quorate.kv.query import Query
+from quorate.kv.replies import Reply
+from quorate.node.connection import Connection
+from quorate.replica.replica import Replica
+
+_SPARE_DEADLINES = 1_000
+"""Deadlines of released connections are removed when there are this many more than others."""
+
+
+class Holds:
+    """The held connections of one node.
+
+    Args:
+        replica: confirms reads. These have negative tickets.
+        active: gets the connections that are released, by id.
+
+    Attributes:
+        has_new_reads: whether the replica got reads since this was last cleared.
+    """
+
+    def __init__(self, replica: Replica[Query, Reply], active: dict[int, Connection]) -> None:
+        self.has_new_reads = False
+        self._replica = replica
+        self._active = active
+        self._held: dict[int, Connection] = {}  # by number
+        self._deadlines: list[tuple[int, int]] = []  # a heap, with the numbers
+        self._last_number = 0
+
+    def hold(self, connection: Connection, until: int) -> None:
+        """Holds a connection until a time."""
+        connection.hold = self._last_number = self._last_number + 1
+        self._held[connection.hold] = connection
+        heapq.heappush(self._deadlines, (until, connection.hold))
+
+    def hold_for_users(self, connection: Connection, until: int) -> None:
+        """Holds a connection until this node has applied all that is committed now, or a time."""
+        self.hold(connection, until)
+        self._replica.read(-connection.hold, None)
+        self.has_new_reads = True
+
+    def read_ready(self, ticket: int) -> None:
+        """Releases the connection that has waited for this read."""
+        connection = self._held.get(-ticket)
+        if connection is not None:
+            connection.has_present_users = True
+            self._release(connection)
+
+    def deadline(self) -> int | None:
+        """Returns when to call `release_due`."""
+        return self._deadlines[0][0] if self._deadlines else None
+
+    def release_due(self, now: int) -> None:
+        """Releases the connections that have waited until their time."""
+        while self._deadlines and self._deadlines[0][0] <= now:
+            connection = self._held.get(heapq.heappop(self._deadlines)[1])
+            if connection is not None:
+                self._release(connection)
+
+    def _release(self, connection: Connection) -> None:
+        self.forget(connection)
+        self._active[connection.id] = connection
+
+    def forget(self, connection: Connection) -> None:
+        """Ends the hold of a connection, if it has one."""
+        if self._held.pop(connection.hold, None) is None:
+            return
+        self._replica.cancel_read(-connection.hold)
+        connection.hold = 0
+        if not self._held or len(self._deadlines) > 2 * len(self._held) + _SPARE_DEADLINES:
+            self._deadlines = sorted([each for each in self._deadlines if each[1] in self._held])

@@ -1,0 +1,61 @@
+"""Which permissions the commands of the client protocol need, and their names in rules."""
+
+from quorate.kv import transactions
+from quorate.kv.definition import Command
+from quorate.kv.errors import CommandError
+from quorate.kv.keys import INTERNAL
+from quorate.kv.selectors import UNKNOWN_NAME, RuleError
+from quorate.kv.users import User
+from quorate.node.commands import COMMANDS, Arguments, Parser, find_command
+from quorate.node.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.requests import printable
+
+WITHOUT_RULES = frozenset(
+    {"once", "quorate.exec", "quorate.leader", "quorate.read", "quorate.servers", "quorate.session"}
+)
+"""What a Clerk needs. Every user may send these, and they are checked by what they contain."""
+
+
+def check_call(user: User, command: Command, words: Arguments, parser: Parser) -> None:
+    """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is wrong."""
+    if command.subcommands and len(words) > 1 and command.permission(words)[0] == command.name:
+        raise CommandError(
+            f"unknown subcommand '{printable(words[1])}'. Try {command.name.upper()} HELP."
+        )
+    if command.name == "once":
+        if words[2] == words[3]:
+            return  # a fence executes nothing, and settles writes from before a permission was lost
+        words = words[4:]
+        command = find_command(words, parser.level)
+        command.syntax.check_length(words)
+    if command.name == "quorate.exec":
+        transactions.check(parser.transaction(words, None, user.id), user)
+    elif command.name == "quorate.read":
+        user.check(INTERNAL.commands[b"GET"], words)
+    elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
+        user.check(command, words)
+
+
+def check_name(rule: str) -> None:
+    """Raises `RuleError` if a rule such as `+get` names no command of Quorate or Redis."""
+    name, *parts = rule[1:].split("|")
+    command = COMMANDS.get(name.upper().encode())
+    if command is None:
+        if name not in MISSING_COMMANDS:
+            raise RuleError(UNKNOWN_NAME)
+        return
+    if name in WITHOUT_RULES and rule[0] == "-":
+        raise RuleError(
+            "Every user may send this command; the commands that it carries are checked"
+        )
+    if not parts:
+        return
+    full_name = f"{name}|{parts[0]}"
+    is_subcommand = full_name in command.subcommands or full_name in MISSING_SUBCOMMANDS
+    if rule[0] == "+" and is_subcommand and len(parts) == 2:
+        raise RuleError("Allowing first-arg of a subcommand is not supported")
+    if rule[0] == "+" and parts == [""]:
+        raise RuleError("Syntax error")
+    is_first_argument = rule[0] == "+" and not command.subcommands
+    if len(parts) > 1 or not (is_subcommand or is_first_argument):
+        raise RuleError(UNKNOWN_NAME)

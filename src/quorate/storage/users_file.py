@@ -1,0 +1,43 @@
+"""A copy of the users that a node knew last.
+
+After a start, a node applies its log only when a leader has said how much of it is committed. Until
+then it checks logins by this copy. The file has the CRC32C of the rest in its first four bytes, and
+then the users as in a snapshot. It may be missing: the log and the snapshot have the users too.
+"""
+
+import msgspec
+
+from quorate.codec import crc32c
+from quorate.codec.errors import DECODER_ERRORS, DecodeError
+from quorate.kv.users import Users
+from quorate.storage.disk import Disk, replace_file
+
+FILE_NAME = "users"
+_CHECKSUM_BYTES = 4
+
+
+def save_users(disk: Disk, users: Users) -> None:
+    """Replaces the copy, durably."""
+    data = msgspec.msgpack.encode(users)
+    replace_file(disk, FILE_NAME, crc32c.value(data).to_bytes(_CHECKSUM_BYTES) + data)
+
+
+def load_users(disk: Disk) -> Users | None:
+    """Returns the copy; None if there is none.
+
+    Raises:
+        DecodeError: it is damaged.
+    """
+    if FILE_NAME not in disk.names():
+        return None
+    file = disk.open(FILE_NAME)
+    content = file.read_all()
+    file.close()
+    data = content[_CHECKSUM_BYTES:]
+    problem = f"{disk.location(FILE_NAME)} is damaged"
+    if crc32c.value(data) != int.from_bytes(content[:_CHECKSUM_BYTES]):
+        raise DecodeError(problem)
+    try:
+        return msgspec.msgpack.decode(data, type=Users)
+    except DECODER_ERRORS as error:
+        raise DecodeError(problem) from error
