@@ -148,8 +148,12 @@ class Cluster:
 class Connection:
     """A client connection without retries or any other behaviour of its own."""
 
-    def __init__(self, address):
+    def __init__(self, address, tls=None):
         self.socket = socket.create_connection(address, timeout=HANG_S)
+        if tls is not None:
+            self.socket = tls.wrap_socket(
+                self.socket, server_hostname=address[0], suppress_ragged_eofs=False
+            )
         self._parser = ReplyParser(ReplyLimits())
         self._replies = []
         self.is_ended = False

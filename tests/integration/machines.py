@@ -15,6 +15,7 @@ import time
 
 from tests.integration.eventually import HANG_S, eventually
 
+from quorate.runtime.access import ANONYMOUS
 from quorate.runtime.ask import ask_status, ask_statuses
 from quorate.runtime.async_clerk import AsyncClerk
 from quorate.runtime.local_ports import LOOPBACK, free_ports
@@ -30,6 +31,7 @@ class Machine:
     Attributes:
         program: the `quorate` command that the next start runs.
         serve_options: of each start.
+        access: how the test asks for its status.
     """
 
     def __init__(self, node, directory, program=QUORATE, serve_options=()):
@@ -38,6 +40,7 @@ class Machine:
         self.serve_options = serve_options
         self.directory = directory
         self.data_dir = directory / "data"
+        self.access = ANONYMOUS
         self.move()
         self._process = None
 
@@ -113,7 +116,7 @@ class Machine:
 
     def status(self):
         """Returns the node's status, or None without an answer."""
-        return asyncio.run(ask_status(self.client, timeout_s=_STATUS_TIMEOUT_S))
+        return asyncio.run(ask_status(self.client, timeout_s=_STATUS_TIMEOUT_S, access=self.access))
 
 
 class Machines:

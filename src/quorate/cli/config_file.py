@@ -32,6 +32,14 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     members: _Texts = None
     join: _Texts = None
     insecure: bool | None = None
+    tls_dir: str | None = None
+    tls_ca: str | None = None
+    tls_cert: str | None = None
+    tls_key: str | None = None
+    tls_crl: str | None = None
+    tls_mode: str | None = None
+    tls_auth_clients: bool | None = None
+    admin_password_file: str | None = None
     election_timeout_ms: int | None = None
     heartbeat_ms: int | None = None
     command_timeout_s: float | None = None

@@ -25,6 +25,7 @@ from quorate.runtime.background_output import write_output_in_background
 from quorate.runtime.environment import ServerEnvironment
 from quorate.runtime.listening import CannotListenError
 from quorate.runtime.server import ServerConfig, StartError, run_server
+from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.storage.errors import StorageError
 
 _RAFT = Settings()
@@ -111,11 +112,68 @@ _STOP_MARGIN_S = 6.0
     "to make this node a member.",
 )
 @click.option(
+    "--tls-dir",
+    metavar="DIRECTORY",
+    envvar="QUORATE_TLS_DIR",
+    help="Use TLS with the files that `quorate cert` has made: ca.crt, node-ID.crt, node-ID.key, "
+    "and ca.crl if it exists. All files for TLS are read anew when they change.",
+)
+@click.option(
+    "--tls-ca",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CA",
+    help="The certificates of the authorities that this node trusts.",
+)
+@click.option(
+    "--tls-cert",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CERT",
+    help="This node's certificate, for clients and for other nodes.",
+)
+@click.option(
+    "--tls-key",
+    metavar="FILE",
+    envvar="QUORATE_TLS_KEY",
+    help="The private key of that certificate.",
+)
+@click.option(
+    "--tls-crl",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CRL",
+    help="A list of revoked certificates from each authority.",
+)
+@click.option(
+    "--tls-mode",
+    type=click.Choice(TLS_MODES),
+    envvar="QUORATE_TLS_MODE",
+    help="The steps by which a running cluster changes to TLS: `allow` accepts it, `prefer` also "
+    "connects to other nodes with it, and `require`, the default, refuses plain text.",
+)
+@click.option(
+    "--tls-auth-clients",
+    is_flag=True,
+    envvar="QUORATE_TLS_AUTH_CLIENTS",
+    help="Require a certificate of each client that uses TLS.",
+)
+@click.option(
+    "--admin-password-file",
+    metavar="FILE",
+    envvar="QUORATE_ADMIN_PASSWORD_FILE",
+    help="A file with the password of the administrator, the user `default`; or set "
+    "QUORATE_ADMIN_PASSWORD. It changes nothing in a cluster that has a password.",
+)
+@click.option(
+    "--reset-admin",
+    is_flag=True,
+    envvar="QUORATE_RESET_ADMIN",
+    help="Give the user `default` that password and all permissions again. For one start, after "
+    "the password was lost.",
+)
+@click.option(
     "--insecure",
     is_flag=True,
     envvar="QUORATE_INSECURE",
-    help="Allow addresses that other machines can reach. Connections are neither encrypted nor "
-    "authenticated.",
+    help="Allow addresses that other machines can reach, even without TLS or without a password.",
 )
 @click.option(
     "--election-timeout-ms",
@@ -195,8 +253,8 @@ def serve(ctx: click.Context, /, *, stop_with_stdin: bool, **_: object) -> None:
 
     Every option can also be set by an environment variable: QUORATE_ and its name, such as
     QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except --config,
-    --initialize and --stop-with-stdin. The command line overrides environment variables, and these
-    override the file.
+    --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
+    variables, and these override the file.
     """
     write_output_in_background()
     config = _config_of(ctx)
@@ -209,7 +267,13 @@ def serve(ctx: click.Context, /, *, stop_with_stdin: bool, **_: object) -> None:
         stopper.start()
     try:
         run_server(config, ctx.ensure_object(ServerEnvironment))
-    except (CannotListenError, StartError, StorageError, UnknownLevelError) as error:
+    except (
+        CannotListenError,
+        CertificateError,
+        StartError,
+        StorageError,
+        UnknownLevelError,
+    ) as error:
         raise CommandFailure(str(error)) from error
 
 

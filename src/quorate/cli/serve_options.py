@@ -1,10 +1,12 @@
 """Makes a server's configuration from the options of `quorate serve`.
 
-Options that contradict each other are refused here, before anything is opened or written.
+Options that contradict each other are refused here, before anything is written.
 """
 
+import os
 import re
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -24,8 +26,11 @@ from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.server import ServerConfig
+from quorate.runtime.text_files import TextError, read_text
+from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
+ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
 _MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
 _MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
 _MAX_CLUSTER_ID_LENGTH = 64
@@ -49,6 +54,15 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     initialize: str | None
     join: tuple[str, ...]
     insecure: bool
+    tls_dir: str | None
+    tls_ca: str | None
+    tls_cert: str | None
+    tls_key: str | None
+    tls_crl: str | None
+    tls_mode: TlsMode | None
+    tls_auth_clients: bool
+    admin_password_file: str | None
+    reset_admin: bool
     election_timeout_ms: int
     heartbeat_ms: int
     command_timeout_s: float
@@ -88,14 +102,11 @@ def server_config(options: ServeOptions) -> ServerConfig:
     listen_client = tuple(_read_addresses(options.listen_client, "--listen-client"))
     listen_peer = tuple(_read_addresses(options.listen_peer, "--listen-peer"))
     _check_listens_apart(listen_client or (client,), listen_peer or (peer,))
-    if not options.insecure:
-        for kind, address, listened in (
-            ("client", client, listen_client),
-            ("peer", peer, listen_peer),
-        ):
-            _check_are_loopback(
-                f"--listen-{kind}" if listened else f"--{kind}", listened or (address,)
-            )
+    tls, password = _tls_settings(options), _admin_password(options)
+    public = _public_address("client", client, listen_client) or _public_address(
+        "peer", peer, listen_peer
+    )
+    exposure = _check_exposure(public, tls, password, is_allowed=options.insecure)
     return ServerConfig(
         node=NodeId(options.id),
         data_dir=options.data_dir,
@@ -106,6 +117,8 @@ def server_config(options: ServeOptions) -> ServerConfig:
         members=members,
         initialize=options.initialize,
         join=join,
+        tls=tls,
+        exposure=exposure,
         settings=NodeSettings(
             raft=_raft_settings(options),
             snapshots=SnapshotSettings(max_raft_state=options.max_raft_state),
@@ -118,6 +131,8 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
             levels=PREVIEW_LEVELS if options.preview_level else LEVELS,
+            admin_password=password,
+            resets_admin=options.reset_admin,
         ),
     )
 
@@ -279,13 +294,89 @@ def _check_listens_apart(client: Sequence[str], peer: Sequence[str]) -> None:
                 )
 
 
-def _check_are_loopback(option: str, addresses: Sequence[str]) -> None:
-    for address in addresses:
-        if not is_loopback(address):
+def _public_address(kind: str, own: str, listened: Sequence[str]) -> str:
+    """Returns an option with an address that other machines reach; empty if there is none."""
+    option = f"--listen-{kind}" if listened else f"--{kind}"
+    return next((f"{option} {one}" for one in listened or (own,) if not is_loopback(one)), "")
+
+
+# ---------------------------------------------------------------------- security
+
+
+def _check_exposure(
+    public: str, tls: TlsSettings | None, password: bytes | None, *, is_allowed: bool
+) -> str:
+    """Returns what a public address lacks, if that is allowed; empty if it lacks nothing."""
+    remedies = {}
+    if tls is None:
+        remedies["has no TLS"] = "--tls-dir (see `quorate cert`)"
+    elif tls.mode != "require":
+        remedies["accepts plain text"] = "--tls-mode require"
+    if password is None:
+        remedies["was given no password"] = "--admin-password-file"
+    if not public or not remedies:
+        return ""
+    exposure = (
+        f"{public} is reachable from other machines, and this node {' and '.join(remedies)}: "
+        f"give it {' and '.join(remedies.values())}"
+    )
+    if not is_allowed:
+        raise ConfigError(f"{exposure}, use a loopback address, or allow it with --insecure")
+    return exposure
+
+
+def _tls_settings(options: ServeOptions) -> TlsSettings | None:
+    needed = {
+        "--tls-ca": options.tls_ca,
+        "--tls-cert": options.tls_cert,
+        "--tls-key": options.tls_key,
+    }
+    paths = {**needed, "--tls-dir": options.tls_dir, "--tls-crl": options.tls_crl}
+    for option, path in paths.items():
+        if path is not None:
+            _check_path(option, path)
+    if not any((*paths.values(), options.tls_mode, options.tls_auth_clients)):
+        return None
+    missing = [option for option, path in needed.items() if path is None]
+    if missing and options.tls_dir is None:
+        raise ConfigError(f"TLS needs {' and '.join(missing)} too, or --tls-dir")
+    return TlsSettings(
+        directory=options.tls_dir,
+        ca=options.tls_ca,
+        cert=options.tls_cert,
+        key=options.tls_key,
+        crl=options.tls_crl,
+        mode=options.tls_mode or "require",
+        authenticates_clients=options.tls_auth_clients,
+    )
+
+
+def _check_path(option: str, path: str) -> None:
+    if not path or "\0" in path or "\n" in path:  # not shown: it may be the content of a key's file
+        raise ConfigError(f"{option} takes a path, which is one line and not empty")
+
+
+def _admin_password(options: ServeOptions) -> bytes | None:
+    source, text = ADMIN_PASSWORD_VARIABLE, os.environ.get(ADMIN_PASSWORD_VARIABLE)
+    if options.admin_password_file is not None:
+        _check_path("--admin-password-file", options.admin_password_file)
+        source = f"--admin-password-file {options.admin_password_file}"
+        try:
+            text = read_text(Path(options.admin_password_file))
+        except OSError as error:
+            raise ConfigError(f"cannot read {source}: {error.strerror}") from error
+        except TextError as error:
+            raise ConfigError(f"{source} is no text: save it as UTF-8") from error
+    if text is None:
+        if options.reset_admin:
             raise ConfigError(
-                f"{option} {address} is reachable from other machines, and connections are neither "
-                "encrypted nor authenticated: use a loopback address, or allow it with --insecure"
+                f"--reset-admin needs the new password: give --admin-password-file, or set {source}"
             )
+        return None
+    password = text.rstrip("\r\n")
+    if not password.strip() or "\n" in password:
+        raise ConfigError(f"{source} has to hold the password: one line that is not empty")
+    return password.encode(errors="surrogateescape")
 
 
 # ---------------------------------------------------------------------- Raft

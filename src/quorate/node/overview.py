@@ -151,6 +151,8 @@ class Overview:
             connections=connections,
             version=info.version,
             build=info.build,
+            tls_mode=info.tls_mode,
+            certificates=info.list_certificates(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

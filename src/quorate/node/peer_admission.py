@@ -11,7 +11,8 @@ it announces itself, until the members' list changes that address. If that fails
 addresses are tried: the one that it announced on its present link, and the one that the operator
 gave. So a server whose address has changed only has to connect to the others.
 
-Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`.
+Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`. With TLS,
+`why_unproven` comes first: a hello counts only if the certificate proves its sender.
 """
 
 from collections.abc import Mapping
@@ -38,6 +39,7 @@ from quorate.node.peer_decisions import (
 )
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
+from quorate.wire.peer_certificate import Certificate, why_unproven
 from quorate.wire.peer_hello import (
     Hello,
     Refusal,
@@ -136,6 +138,8 @@ class PeerAdmission(Generic[LinkT]):
         self._membership = membership
         self._data_ids = dict(data_ids)
         self._given_addresses = given_addresses or {}
+        self._reported_addresses: Mapping[NodeId, str] = {}
+        self._reported_index = 0
         self._peers: dict[NodeId, _Peer[LinkT]] = {}
         self._links: dict[LinkT, _Link] = {}
         self._pending: dict[LinkT, None] = {}  # incoming, without a hello; the oldest first
@@ -383,6 +387,23 @@ class PeerAdmission(Generic[LinkT]):
             del self._peers[node]
 
     # ------------------------------------------------------------------ identities
+
+    def members_reported(self, addresses: Mapping[NodeId, str], index: int) -> None:
+        """Notes the peer addresses in a trusted server's list, and the index of that list."""
+        if index >= self._reported_index:
+            self._reported_addresses, self._reported_index = addresses, index
+
+    def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
+        """Returns why a certificate does not prove a node; None if it does."""
+        member = self._membership.configuration.member(node)
+        is_report_current = self._reported_index >= self._membership.index
+        addresses = (
+            "" if member is None else member.peer_address,
+            self._given_addresses.get(node, ""),
+            self._reported_addresses.get(node, "") if is_report_current else "",
+        )
+        hosts = {parse_address(address).host for address in addresses if _is_reachable(address)}
+        return why_unproven(certificate, self._hello.cluster_id, node, sorted(hosts))
 
     def _refusal(
         self, mine: Hello, theirs: Hello, now: int, acknowledged: Acknowledged | None

@@ -5,6 +5,9 @@ from collections.abc import Callable
 
 import msgspec
 
+EXPIRY_WARNING_DAYS = 30
+"""How long before the end of a certificate the warnings begin."""
+
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
     """How far a snapshot has come that is being taken, received, restored or sent.
@@ -71,6 +74,22 @@ class LinkStatus(msgspec.Struct, frozen=True):
     trouble: str
 
 
+class CertificateStatus(msgspec.Struct, frozen=True):
+    """A certificate that a node uses for new connections, or a list of revocations.
+
+    Attributes:
+        kind: `node`, `authority` or `revocations`.
+        subject: its name; for revocations, that of their authority.
+        file: from which it was read.
+        expires_ms: the end of its validity, in milliseconds since 1970.
+    """
+
+    kind: str
+    subject: str
+    file: str
+    expires_ms: int
+
+
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node; `QUORATE.STATUS` answers it as JSON.
 
@@ -116,6 +135,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
         level: of the cluster, as far as it has applied the log.
         latest_level: the latest one that it knows.
         build: whether its core is `compiled` or `interpreted`.
+        tls_mode: `off`, `allow`, `prefer` or `require`.
+        certificates: its own first; none without TLS.
     """
 
     id: int
@@ -154,6 +175,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     level: int = 1
     latest_level: int = 1
     build: str = "interpreted"
+    tls_mode: str = "off"
+    certificates: tuple[CertificateStatus, ...] = ()
 
 
 class Statistics(msgspec.Struct):
@@ -184,6 +207,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         measure_memory: returns how much memory the process has, in bytes.
+        list_certificates: returns those in use.
         started_ms: when the node was made, by the machine's clock, in milliseconds since 1970.
     """
 
@@ -198,3 +222,5 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     measure_memory: Callable[[], int] = _no_bytes
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()
+    tls_mode: str = "off"
+    list_certificates: Callable[[], tuple[CertificateStatus, ...]] = tuple

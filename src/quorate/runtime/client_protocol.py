@@ -2,16 +2,25 @@
 
 import asyncio
 import os
+import ssl
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, cast
 
 from quorate.runtime.clients import Clients
+from quorate.runtime.tls_session import TlsSession
+from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 LINGER_S = 1.0
 """For this time after the last reply, input of the client is read and dropped."""
 PIECE_BYTES: Final = 64 * 1024
 """The most that a transport holds of a client's replies at a time."""
+TLS_READ_BYTES: Final = 64 * 1024
+"""The most that is decrypted at a time. With the rest of a record, it fits into the read buffer."""
+PLAIN_TEXT_REFUSAL: Final = (
+    b"-ERR this node accepts only TLS: connect with --tls, or to rediss://\r\n"
+)
+_TLS_REFUSAL: Final = b"-ERR this node does not expect TLS here\r\n"
 
 
 class ReplyWriter:
@@ -24,11 +33,15 @@ class ReplyWriter:
 
     Args:
         transport: has to report when it is full, with a high-water mark of 0, and when it is empty.
+        tls: encrypts each piece when the transport gets it. Nothing goes past the transport then.
     """
 
-    def __init__(self, transport: asyncio.Transport) -> None:
+    def __init__(self, transport: asyncio.Transport, tls: TlsSession | None = None) -> None:
+        self._tls = tls
         self._transport = transport
-        self._descriptor: int | None = transport.get_extra_info("socket").fileno()
+        self._descriptor: int | None = (
+            transport.get_extra_info("socket").fileno() if tls is None else None
+        )
         self._given = 0
         self._pieces: deque[bytes] = deque()
         self._waiting_bytes = 0
@@ -63,7 +76,7 @@ class ReplyWriter:
         if self._pieces:
             self._end = end
         else:
-            end()
+            self._finish(end)
 
     def pause(self) -> None:
         """Stops writing: the transport is full."""
@@ -78,7 +91,7 @@ class ReplyWriter:
             self._give(piece)
         if self._end is not None and not self._pieces:
             end, self._end = self._end, None
-            end()
+            self._finish(end)
 
     def drop(self) -> None:
         """Drops everything that is unsent."""
@@ -96,21 +109,38 @@ class ReplyWriter:
         except OSError:
             return 0  # there is no room, or an error that the transport will report
 
+    def _finish(self, end: Callable[[], None]) -> None:
+        if self._tls is not None and not self._transport.is_closing():
+            last_record = self._tls.finish()
+            if last_record:
+                self._transport.write(last_record)
+        end()
+
     def _give(self, data: bytes) -> None:
+        if self._tls is not None:
+            data = self._tls.encrypt(data)
         self._given = len(data)
         self._transport.write(data)
 
 
 class ClientProtocol(asyncio.BufferedProtocol):
-    """Passes a client's input to `Clients`, which sends the replies."""
+    """Passes a client's input to `Clients`, which sends the replies.
 
-    def __init__(self, clients: Clients) -> None:
+    Args:
+        clients: of the node.
+        tls: of this connection, after its handshake; None for plain text.
+    """
+
+    def __init__(self, clients: Clients, tls: TlsSession | None = None) -> None:
+        self._tls = tls
         self._clients = clients
         self._connection = 0
+        self._has_sent_plain_text = False
         self._transport: asyncio.Transport
         self._replies: ReplyWriter
         self._is_closing = False
         self._has_sent_eof = False
+        self._is_reading_paused = False
         self._linger: asyncio.TimerHandle | None = None
 
     # ------------------------------------------------------------------ events of the socket
@@ -118,20 +148,65 @@ class ClientProtocol(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Opens a connection of the node."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
-        self._replies = ReplyWriter(self._transport)
+        self._replies = ReplyWriter(self._transport, self._tls)
         # So that the transport reports all that it holds: the node counts it for all its clients.
         self._transport.set_write_buffer_limits(high=0)
         sides = [transport.get_extra_info(side) for side in ("peername", "sockname")]
         self._connection = self._clients.connected(self, (_shown(sides[0]), _shown(sides[1])))
 
+    def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Starts with a connection from which `runtime.handshakes` has read this data."""
+        self.connection_made(transport)
+        if self._tls is None:
+            self._has_sent_plain_text = bool(data)
+            self._pass_on(data)
+        else:
+            self._decrypt(self._tls, data)
+
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
         """Returns where to read to."""
-        return self._clients.read_buffer()
+        buffer = self._clients.read_buffer()
+        return buffer if self._tls is None else buffer[:TLS_READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
         """Passes on what was read."""
-        if not self._is_closing:
+        if self._is_closing:
+            return
+        if self._has_sent_plain_text:
             self._clients.data(self._connection, nbytes)
+        elif self._tls is not None:
+            self._decrypt(self._tls, self._clients.read_buffer()[:nbytes])
+        elif nbytes and self._clients.read_buffer()[0] == TLS_FIRST_BYTE[0]:
+            self.send(_TLS_REFUSAL)  # the parser might wait for the end of a line for ever
+            self.close_when_sent()
+        elif nbytes:
+            self._has_sent_plain_text = True
+            self._clients.data(self._connection, nbytes)
+
+    def _decrypt(self, tls: TlsSession, data: bytes | memoryview) -> None:
+        if tls.has_ended and data:
+            self.abort()
+            return
+        try:
+            plain = tls.decrypt(data)
+        except ssl.SSLError:
+            self.abort()
+            return
+        self._pass_on(plain)
+        if tls.has_ended:
+            self._end_input()
+
+    def _end_input(self) -> None:
+        """Handles the end of the client's TLS like that of its stream: not while input waits."""
+        if not (self._is_reading_paused or self._has_sent_eof or self._is_closing):
+            self.eof_received()
+
+    def _pass_on(self, data: bytes) -> None:
+        if data:
+            # A record that began in an earlier read may be longer than the part that is offered.
+            whole_buffer = cast(bytearray, self._clients.read_buffer().obj)
+            whole_buffer[: len(data)] = data
+            self._clients.data(self._connection, len(data))
 
     def eof_received(self) -> bool:
         """Has pending commands answered before the connection is closed: the client may still read.
@@ -209,11 +284,15 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     def pause_reading(self) -> None:
         """Stops reading from the client."""
+        self._is_reading_paused = True
         if not self._is_closing:
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
         """Goes on reading from the client."""
+        self._is_reading_paused = False
+        if self._tls is not None and self._tls.has_ended:
+            asyncio.get_running_loop().call_soon(self._end_input)
         if not self._is_closing:
             self._transport.resume_reading()
 

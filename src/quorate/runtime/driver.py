@@ -26,6 +26,7 @@ from quorate.runtime.batcher import Batcher
 from quorate.runtime.clients import Clients
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.leadership_log import LeadershipLog
+from quorate.runtime.node_tls import NodeTls
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 from quorate.wire.resp_client import ReceivedReply
@@ -93,6 +94,7 @@ class Driver:
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
+        tls: for commands that are passed on to other members.
     """
 
     def __init__(
@@ -105,6 +107,7 @@ class Driver:
         snapshots: SnapshotKeeper,
         on_failure: Callable[[Exception], None] | None = None,
         save_users: Callable[[Users], None] | None = None,
+        tls: NodeTls | None = None,
     ) -> None:
         self._node = node
         self._replica = node.replica
@@ -114,6 +117,7 @@ class Driver:
         self._snapshots = snapshots
         self._on_failure = on_failure
         self._save_users = save_users
+        self._tls = tls
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
         self._clients = Clients(
@@ -374,8 +378,9 @@ class Driver:
     async def _pass_on(self, ticket: int, server: str, question: Question) -> None:
         """Lets another member answer a client's command."""
         reply: ReceivedReply
+        username, password = question.login or (None, None)
+        access = Access(username, password, None if self._tls is None else self._tls.as_client())
         try:
-            access = Access(*question.login or ())
             reply = await ask(server, *question.command, timeout_s=PASS_ON_TIMEOUT_S, access=access)
         except NoAnswerError as error:
             reply = ErrorReply("TRYAGAIN", str(error))

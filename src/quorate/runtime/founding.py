@@ -10,24 +10,33 @@ members know that the cluster exists, if one of them runs:
    stand for election before all have answered or `PATIENCE_S` is over.
 3. Members that start still later refuse such a node (`wire.peer_hello`).
 
+A member that refuses this node's password or TLS may know that the cluster exists. In step 1 that
+ends the start; in step 2 the node waits until that member answers or has stopped.
+
 A node that is to join an existing cluster asks as long as it takes: the cluster may start later.
 """
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
-from quorate.runtime.ask import NoAnswerError, ask_statuses, read_status
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError, read_status
 from quorate.runtime.environment import ServerEnvironment
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import has_identity
 
 PATIENCE_S = 10.0
 """How long the first election of a cluster waits for members that do not answer."""
+ACCESS_ADVICE = (
+    "A new node needs the present password of the user `default` (--admin-password-file), and with "
+    "TLS a certificate of the cluster's authority (--tls-dir)"
+)
 _ANSWER_TIMEOUT_S = 2.0
 _ASK_MEMBERS_EVERY_S = 0.1
+_ASK_AFTER_REFUSAL_S = 1.0
 _LOG_WAIT_AFTER_S = 1.0
 _ASK_CLUSTER_EVERY_S = 0.5
 _REPEAT_WARNING_S = 30.0
@@ -54,6 +63,7 @@ async def why_not_new(
     *,
     data_id: str = "",
     patience_s: float = 0.0,
+    access: Callable[[], Access] = Access,
 ) -> str | None:
     """Returns why this node must not start a new cluster: it exists. None if no member says so.
 
@@ -63,15 +73,18 @@ async def why_not_new(
         members: the members of the new cluster.
         data_id: of this node's directory; empty if there is none yet.
         patience_s: for how long members that do not answer are asked again.
+        access: returns how to log in at the members.
     """
     silent = [member.client_address for member in members if member.id != node]
     now = asyncio.get_running_loop().time
     began_at = now()
     has_logged = not patience_s
+    refusals: dict[str, str] = {}
     while True:
         # Decided before asking: this machine may stand still until the others have started.
         is_last = now() >= began_at + patience_s
-        statuses = await ask_statuses(silent, timeout_s=_ANSWER_TIMEOUT_S)
+        known_refusals = set(refusals)
+        statuses = await asyncio.gather(*(_ask_member(one, access(), refusals) for one in silent))
         for status in filter(None, statuses):
             command = _command_to_admit(status, cluster_id, node, data_id)
             if command is not None:
@@ -80,6 +93,14 @@ async def why_not_new(
         silent = [server for server, status in zip(silent, statuses, strict=True) if not status]
         if not silent:
             return None
+        if refusals:
+            doubt = _doubt(cluster_id, refusals)
+            if not patience_s:
+                return doubt
+            if refusals.keys() - known_refusals:
+                log.warning("the first election waits: %s", doubt)
+            await asyncio.sleep(_ASK_AFTER_REFUSAL_S)
+            continue
         if is_last:
             break
         if not has_logged and now() >= began_at + _LOG_WAIT_AFTER_S:
@@ -98,6 +119,27 @@ async def why_not_new(
             ", ".join(silent),
         )
     return None
+
+
+async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> NodeStatus | None:
+    """Returns the status of a member, if it answers, and updates its entry in `refusals`."""
+    try:
+        status = await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+    except NoAnswerError as error:
+        # Without a leader, or after many failures, a wrong password gets another error reply.
+        has_replied = error.__cause__ is None
+        if isinstance(error, AccessRefusedError) or (access.login and has_replied):
+            refusals[server] = str(error)
+        elif isinstance(error.__cause__, ConnectionRefusedError):  # silence may be a slowed login
+            refusals.pop(server, None)
+        return None
+    refusals.pop(server, None)
+    return status
+
+
+def _doubt(cluster_id: str, refusals: dict[str, str]) -> str:
+    refusal = min(refusals.values()).rstrip(".")
+    return f"cannot tell whether cluster {cluster_id} exists already: {refusal}. {ACCESS_ADVICE}"
 
 
 def _command_to_admit(
@@ -126,25 +168,34 @@ def _reason(status: NodeStatus, own: Member, command: str) -> str:
 # --------------------------------------------------------------------- an existing cluster
 
 
-async def cluster_to_join(servers: Sequence[str], node: NodeId, client_address: str) -> str:
+async def cluster_to_join(
+    servers: Sequence[str], node: NodeId, client_address: str, access: Callable[[], Access] = Access
+) -> str:
     """Returns the id of a cluster, as soon as one of its nodes answers.
 
     Args:
         servers: client addresses of some nodes of the cluster.
         node: the id of the new node.
         client_address: where the new node serves clients.
+        access: returns how to log in at those nodes.
+
+    Raises:
+        AccessRefusedError: a node refuses the password or TLS, and no other one answers.
     """
     log.info("asking %s which cluster this is", ", ".join(servers))
     now = asyncio.get_running_loop().time
     logged, logged_at = "", 0.0
     while True:
         answers = await asyncio.gather(
-            *(_status_or_reason(server, own=client_address) for server in servers)
+            *(_status_or_reason(server, access(), own=client_address) for server in servers)
         )
         for answer in answers:
             if isinstance(answer, NodeStatus):
                 _log_advice(answer, node, client_address)
                 return answer.cluster_id
+        for answer in answers:
+            if isinstance(answer, AccessRefusedError):
+                raise answer
         reasons = "; ".join(map(str, answers))
         if reasons != logged or now() - logged_at >= _REPEAT_WARNING_S:
             log.warning(
@@ -156,13 +207,13 @@ async def cluster_to_join(servers: Sequence[str], node: NodeId, client_address: 
         await asyncio.sleep(_ASK_CLUSTER_EVERY_S)
 
 
-async def _status_or_reason(server: str, *, own: str) -> NodeStatus | str:
+async def _status_or_reason(server: str, access: Access, *, own: str) -> NodeStatus | NoAnswerError:
     if server == own:
-        return f"{server} is this node's own address"
+        return NoAnswerError(f"{server} is this node's own address")
     try:
-        return await read_status(server, timeout_s=_ANSWER_TIMEOUT_S)
+        return await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
     except NoAnswerError as error:
-        return str(error)
+        return error
 
 
 def _log_advice(status: NodeStatus, node: NodeId, client_address: str) -> None:

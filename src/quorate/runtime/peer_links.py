@@ -33,13 +33,19 @@ from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.connecting import connect_to
+from quorate.runtime.connection_log import ConnectionLog
+from quorate.runtime.handshakes import Handshakes
 from quorate.runtime.names import find
-from quorate.runtime.peer_protocol import HANDSHAKE_TIMEOUT_S, PeerLog, PeerProtocol
-from quorate.runtime.process_setup import report_failure
+from quorate.runtime.node_tls import NodeTls
+from quorate.runtime.peer_protocol import HANDSHAKE_TIMEOUT_S, PeerProtocol
+from quorate.runtime.process_setup import handshake_limit, report_failure
+from quorate.runtime.tls_session import TlsSession
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
 from quorate.wire.errors import PeerRefusedError
+from quorate.wire.peer_certificate import Certificate
 from quorate.wire.peer_hello import Hello
+from quorate.wire.peer_link import PeerConnection
 
 FIRST_BACKOFF_S = 0.05
 """The longest pause after the first failed attempt to connect. It doubles with each failure."""
@@ -47,6 +53,7 @@ LONGEST_BACKOFF_S = 1.0
 """The longest pause after any number of failed attempts."""
 DISMISSAL_S = 1.0
 """A removed server gets answers for this time to what it had sent before it knew."""
+_NEEDS_TLS = "it accepts only TLS: give this node a certificate, and --tls-mode prefer or require"
 
 
 class Listener(Protocol):
@@ -95,6 +102,10 @@ class PeerLinks:
         connect_address: where to connect so as to reach a listener's address; by default, there.
         on_failure: called with an error of the store, after which this server must not go on. By
             default the event loop reports it.
+        tls: of this server; None for plain text.
+
+    Attributes:
+        has_unknown_host: set when a certificate was refused that a newer members' list may fit.
     """
 
     def __init__(
@@ -107,8 +118,10 @@ class PeerLinks:
         given_addresses: Mapping[NodeId, str] | None = None,
         connect_address: Callable[[str], str] = str,
         on_failure: Callable[[StorageError], None] | None = None,
+        tls: NodeTls | None = None,
     ) -> None:
-        self._peer_log = PeerLog()
+        self.has_unknown_host = asyncio.Event()
+        self._peer_log = ConnectionLog("peer")
         self._admission = PeerAdmission[PeerProtocol](
             hello,
             membership,
@@ -123,6 +136,17 @@ class PeerLinks:
         self._open: set[PeerProtocol] = set()  # incoming
         self._connecting: dict[NodeId, asyncio.Task[None]] = {}
         self._retry_now: dict[NodeId, asyncio.Event] = {}
+        self._tls = tls
+        self._handshakes: Handshakes | None = None
+        if tls is not None:
+            refusal = PeerConnection(hello).refuse(_NEEDS_TLS)
+            self._handshakes = Handshakes(
+                lambda: tls.contexts.from_peers,
+                self._new_incoming,
+                plain_refusal=None if tls.accepts_plain_text else refusal,
+                limit=handshake_limit(),
+                log=self._peer_log,
+            )
 
     def start(self, listener: Listener) -> None:
         """Connects to the other servers. Only then may they connect to this one."""
@@ -130,10 +154,15 @@ class PeerLinks:
         self._admission.start()
         self._carry_out_decisions()
 
-    def incoming_protocol(self) -> PeerProtocol:
+    def incoming_protocol(self) -> asyncio.BaseProtocol:
         """Returns the protocol for a connection that another server has opened."""
+        if self._handshakes is None:
+            return self._new_incoming(None)
+        return self._handshakes.new_protocol()
+
+    def _new_incoming(self, session: TlsSession | None) -> PeerProtocol:
         protocol = PeerProtocol(
-            self._admission.hello_to(None, date_ms=wall_clock_ms()), self, self._peer_log
+            self._admission.hello_to(None, date_ms=wall_clock_ms()), self, self._peer_log, session
         )
         self._open.add(protocol)
         self._admission.incoming_opened(protocol)
@@ -150,6 +179,17 @@ class PeerLinks:
         self._admission.members_changed(membership, monotonic_us())
         self._carry_out_decisions()
 
+    def members_reported(self, addresses: Mapping[NodeId, str], index: int) -> None:
+        """See `PeerAdmission`."""
+        self._admission.members_reported(addresses, index)
+
+    def end_revoked_links(self) -> None:
+        """Ends the links with servers that have shown a certificate which is revoked by now."""
+        assert self._tls is not None
+        for link in [*self._open, *map(self._admission.outgoing, self._connecting)]:
+            if link and link.certificate and link.certificate.serial in self._tls.contexts.revoked:
+                link.abort("its certificate was revoked")
+
     def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
         """Sends messages, or drops them if there is no link."""
         protocol = self._admission.outgoing(to)
@@ -158,6 +198,8 @@ class PeerLinks:
 
     async def close(self) -> None:
         """Ends all connections and opens no more."""
+        if self._handshakes is not None:
+            self._handshakes.close()
         for connecting in self._connecting.values():
             connecting.cancel()
         await asyncio.gather(*self._connecting.values(), return_exceptions=True)
@@ -165,6 +207,16 @@ class PeerLinks:
             protocol.close()
 
     # ------------------------------------------------------------------ events of connections
+
+    def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
+        """Returns why a certificate does not prove a node; None if it does."""
+        assert self._tls is not None
+        if certificate.serial in self._tls.contexts.revoked:  # since the start of its handshake
+            return f"the certificate of node {node} was revoked: replace it"
+        reason = self._admission.why_unproven(node, certificate)
+        if reason and not certificate.node_uris and (certificate.names or certificate.addresses):
+            self.has_unknown_host.set()
+        return reason
 
     def hello_received(self, protocol: PeerProtocol, theirs: Hello) -> None:
         """Accepts or refuses the other side."""
@@ -287,8 +339,10 @@ class PeerLinks:
         """Opens a link and waits until it has ended; returns whether the peer was accepted."""
         if not address:
             return False
+        context = None if self._tls is None else self._tls.to_peers()
+        session = None if context is None else TlsSession(context)
         protocol = PeerProtocol(
-            self._admission.hello_to(peer, date_ms=wall_clock_ms()), self, self._peer_log
+            self._admission.hello_to(peer, date_ms=wall_clock_ms()), self, self._peer_log, session
         )
         try:
             await self._open_connection(protocol, peer, address)

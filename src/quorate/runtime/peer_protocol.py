@@ -1,17 +1,20 @@
 """One connection with another server: the socket and the timer around `wire.peer_link`."""
 
 import asyncio
-import logging
 import math
 import socket
+import ssl
 import sys
 from typing import Protocol, cast
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us
+from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.tcp import keep_alive
+from quorate.runtime.tls_session import TlsSession, describe_failure
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
+from quorate.wire.peer_certificate import Certificate
 from quorate.wire.peer_hello import Hello, Refusal
 from quorate.wire.peer_link import PeerConnection
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
@@ -31,39 +34,12 @@ An idle connection is probed each second. So if a connection exists, the process
 runs, or ran a few seconds ago.
 """
 
-LOG_PERIOD_S = 60.0
-"""A refused server connects again and again: this is logged once in this time."""
-MAX_LINES_PER_PERIOD = 100
-"""Further different lines in that time are not logged."""
-
-log = logging.getLogger("quorate")
-
-
-class PeerLog:
-    """Logs what is wrong with connections of servers, and leaves out repetitions."""
-
-    def __init__(self) -> None:
-        self._logged: dict[tuple[str, str], float] = {}  # the oldest first
-
-    def warn(self, address: tuple[str, int], text: str, now_s: float) -> None:
-        """Logs one line, unless this text was logged of this host within the last period.
-
-        Args:
-            address: host and port of the other end. With each connection the port changes.
-            text: what is wrong.
-            now_s: seconds of a monotonic clock.
-        """
-        logged = self._logged
-        while logged and now_s - next(iter(logged.values())) >= LOG_PERIOD_S:
-            del logged[next(iter(logged))]
-        host, port = address
-        if (host, text) not in logged and len(logged) < MAX_LINES_PER_PERIOD:
-            logged[host, text] = now_s
-            log.warning("peer connection %s:%s %s", host, port, text)
-
 
 class LinkOwner(Protocol):
     """What a connection reports to."""
+
+    def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
+        """Returns why a certificate does not prove a node; None if it does."""
 
     def hello_received(self, protocol: "PeerProtocol", theirs: Hello) -> None:
         """Accepts or refuses the other side, by `accept` or `refuse`."""
@@ -88,23 +64,29 @@ class PeerProtocol(asyncio.Protocol):
         mine: this server's hello on it.
         owner: receives hellos, messages and the end of the connection.
         peer_log: logs why it was refused or aborted.
+        tls: None for plain text. On an incoming connection, its handshake is over.
 
     Attributes:
         peer: the server at the other end, once it is accepted.
+        certificate: of that server, once it proves the server.
         trouble: why the connection was refused or aborted, if it was.
         is_refused: one side does not accept the other.
         is_carrying: a large message to the other side is on its way.
         closed: set when the connection has ended.
     """
 
-    def __init__(self, mine: Hello, owner: LinkOwner, peer_log: PeerLog) -> None:
+    def __init__(
+        self, mine: Hello, owner: LinkOwner, peer_log: ConnectionLog, tls: TlsSession | None = None
+    ) -> None:
         self.mine = mine
         self.peer: NodeId | None = None
+        self.certificate: Certificate | None = None
         self.trouble = ""
         self.is_refused = False
         self.is_carrying = False
         self.closed = asyncio.Event()
         self._owner = owner
+        self._tls = tls
         self._peer_log = peer_log
         self._connection = PeerConnection(mine)
         self._transport: asyncio.Transport | None = None
@@ -121,7 +103,7 @@ class PeerProtocol(asyncio.Protocol):
     # ------------------------------------------------------------------ events of the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Sends this server's hello, if this server has connected."""
+        """Starts TLS or sends this server's hello, if this server has connected."""
         transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._transport = transport
         self._handshake_limit = asyncio.get_running_loop().call_later(
@@ -139,11 +121,26 @@ class PeerProtocol(asyncio.Protocol):
             self.abort(error.strerror or str(error))
             return
         self._made_at = monotonic_us()
-        if self.mine.to is not None:
-            transport.write(self._connection.greet())
+        if self.mine.to is None:
+            return
+        if self._tls is None:
+            self._write(self._connection.greet())
+        else:
+            self.data_received(b"")
+
+    def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Starts with a connection from which `runtime.handshakes` has read this data."""
+        self.connection_made(transport)
+        if not transport.is_closing():
+            self.data_received(data)
 
     def data_received(self, data: bytes) -> None:
         """Passes on the hello, then the messages."""
+        if self._tls is not None:
+            plain = self._decrypt(self._tls, data)
+            if plain is None:
+                return
+            data = plain
         try:
             messages = self._connection.receive(data)
         except PeerProtocolError as error:
@@ -151,42 +148,78 @@ class PeerProtocol(asyncio.Protocol):
             return
         if self.peer is not None:
             self._deliver(messages)
-        elif self._connection.hello is not None:
+        elif self._connection.hello is not None and self._verify(self._connection.hello.sender):
             self._owner.hello_received(self, self._connection.hello)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         """Reports the end."""
         self._handshake_limit.cancel()
+        if self._tls is not None and not (self._tls.is_established or self._is_unwanted):
+            self._log("ended in the TLS handshake: the other node stops, or has no certificate")
         self.closed.set()
         self._owner.link_lost(self)
 
-    def _deliver(self, messages: list[PeerMessage]) -> None:
+    def _decrypt(self, tls: TlsSession, data: bytes) -> bytes | None:
+        """Returns plain text; None during the handshake and after a failure."""
         assert self._transport is not None
+        try:
+            if tls.is_established:
+                return tls.decrypt(data)
+            tls.shake_hands(data)
+        except ssl.SSLError as error:
+            self._transport.write(tls.take_output())
+            self.is_refused = self.peer is None
+            self._log(
+                f"{'refused' if self.is_refused else 'broken off'}: {describe_failure(error)}"
+            )
+            self.close()
+            return None
+        self._transport.write(tls.take_output())
+        assert self.mine.to is not None
+        if tls.is_established and self._verify(self.mine.to):
+            self._made_at = monotonic_us()
+            self._write(self._connection.greet())
+        return None
+
+    def _verify(self, node: NodeId) -> bool:
+        """Refuses the other side if its certificate does not prove a node; else returns True."""
+        if self._tls is None:
+            return True
+        certificate = self._tls.certificate()
+        reason = self._owner.why_unproven(node, certificate)
+        if reason is None:
+            self.certificate = certificate
+        else:
+            self.refuse(Refusal(reason))
+        return reason is None
+
+    def _deliver(self, messages: list[PeerMessage]) -> None:
         assert self.peer is not None
         # Mostly there are small messages and nothing else, and then this is not due.
         if self.is_carrying or self._connection.owes_receipt or not messages:
             output = self._connection.take_output(monotonic_us())
             if output:
-                self._transport.write(output)
+                self._write(output)
             self._note_carrying()
         self._owner.received(self.peer, messages)
 
     def _fail(self, error: PeerProtocolError) -> None:
         self.is_refused = isinstance(error, PeerRefusedError)
         self.abort(str(error))
-        if isinstance(error, PeerRefusedError):
+        # A refusal can end this node for ever, so that of an unknown caller does not count.
+        is_known = self.mine.to is not None or self.peer is not None
+        if isinstance(error, PeerRefusedError) and is_known:
             self._owner.refused(self, error)
 
     # ------------------------------------------------------------------ what to do with it
 
     def accept(self) -> None:
         """Lets messages pass, after this server's hello if the other one has connected."""
-        assert self._transport is not None
         assert self._connection.hello is not None
         self.peer = self._connection.hello.sender
         self._handshake_limit.cancel()
         if self.mine.to is None:
-            self._transport.write(self._connection.greet())
+            self._write(self._connection.greet())
         try:
             messages = self._connection.accept(round_trip_us=monotonic_us() - self._made_at)
         except PeerProtocolError as error:
@@ -203,21 +236,20 @@ class PeerProtocol(asyncio.Protocol):
         final_bytes = self._connection.refuse(
             refusal.reason, was_removed=refusal.was_removed, is_outdated=refusal.is_outdated
         )
-        self._transport.write(final_bytes)
+        self._write(final_bytes)
         self._transport.close()
 
     def dismiss(self, reason: str) -> None:
         """Tells the other side, which was accepted, that it was removed; it has to hang up."""
-        assert self._transport is not None
         self._log(f"dismissed: {reason}")
-        self._transport.write(self._connection.dismiss(reason))
+        self._write(self._connection.dismiss(reason))
 
     def send(self, messages: list[PeerMessage]) -> None:
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size() + self._connection.waiting_bytes
         if unsent < MAX_UNSENT_BYTES:
-            self._transport.write(self._connection.send(messages, monotonic_us()))
+            self._write(self._connection.send(messages, monotonic_us()))
             self._note_carrying()
 
     def close(self) -> None:
@@ -232,6 +264,10 @@ class PeerProtocol(asyncio.Protocol):
         if self._transport is not None:
             self._log(f"broken off: {reason}")
             self._transport.abort()
+
+    def _write(self, data: bytes) -> None:
+        assert self._transport is not None
+        self._transport.write(data if self._tls is None else self._tls.encrypt(data))
 
     def _note_carrying(self) -> None:
         if self._connection.is_carrying != self.is_carrying:

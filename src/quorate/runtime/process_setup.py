@@ -31,6 +31,8 @@ OTHER_FILES = (
     FILES_PER_PEER * (MAX_MEMBERS + MAX_NON_MEMBER_PEERS) + MAX_PENDING_HANDSHAKES + OWN_FILES
 )
 """Open files besides those of clients, in the largest cluster."""
+MAX_TLS_HANDSHAKES = 1024
+"""Connections to one port that have not finished their TLS handshake."""
 
 _ALLOCATOR_OPTIONS = {
     -1: 256 * 1024 * 1024,  # M_TRIM_THRESHOLD: how much free memory at the end is kept
@@ -42,17 +44,22 @@ _ALLOCATOR_OPTIONS = {
 log = logging.getLogger("quorate")
 
 
-def handle_signals(stop: Callable[[], None], say: Callable[[str], None]) -> None:
+def handle_signals(
+    stop: Callable[[], None], say: Callable[[str], None], reload: Callable[[], None] | None = None
+) -> None:
     """Handles signals on the running event loop.
 
     Args:
         stop: called when the process is to end.
         say: called with a line about a signal that changes nothing.
+        reload: called at SIGHUP, if there are files to read anew.
     """
     loop = asyncio.get_running_loop()
     for number in signal.Signals:  # those that the system has: macOS lacks SIGPWR
         if number.name in _STOPPING:
             loop.add_signal_handler(number, stop)
+        elif number is signal.SIGHUP and reload is not None:
+            loop.add_signal_handler(number, reload)
         elif number.name in _IGNORED:
             loop.add_signal_handler(number, partial(_ignore, number, say))
     # In the background of a terminal with `stty tostop`, a line of output would stop the process.
@@ -63,7 +70,15 @@ def _ignore(number: signal.Signals, say: Callable[[str], None]) -> None:
     say(f"{number.name}: going on as before. Options are read at a start only; SIGTERM ends this")
 
 
-def fit_open_files(settings: NodeSettings) -> NodeSettings:
+def handshake_limit() -> int:
+    """Returns how many TLS handshakes may be pending on a port: an eighth of the files at most."""
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return (
+        MAX_TLS_HANDSHAKES if soft == resource.RLIM_INFINITY else min(MAX_TLS_HANDSHAKES, soft // 8)
+    )
+
+
+def fit_open_files(settings: NodeSettings, *, tls_ports: int = 0) -> NodeSettings:
     """Raises this process's limit on open files, or else lowers the limit on clients.
 
     Otherwise clients could take the last file descriptor, which the log needs for its next segment
@@ -71,13 +86,14 @@ def fit_open_files(settings: NodeSettings) -> NodeSettings:
     rest is enough for the peers of a small cluster.
     """
     limits = settings.limits
-    wanted = limits.max_connections + OTHER_FILES
+    wanted = limits.max_connections + OTHER_FILES + tls_ports * MAX_TLS_HANDSHAKES
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return settings
     allowed = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
-    connections = max(allowed - OTHER_FILES, allowed // 2)
+    free = allowed - tls_ports * handshake_limit()
+    connections = max(free - OTHER_FILES, free // 2)
     if connections >= limits.max_connections:
         return settings
     log.warning(

@@ -32,8 +32,10 @@ from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.driver import Driver
 from quorate.runtime.listening import listen
 from quorate.runtime.log_writer import LogWriter
+from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.peer_links import PeerLinks
 from quorate.runtime.snapshot_worker import SnapshotWorker
+from quorate.runtime.tls_settings import TlsSettings
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
 from quorate.wire.announcement import FEATURES
@@ -64,6 +66,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         directory: keeps this node's data. Never start two nodes on copies of one directory.
         cluster: name of the cluster. Nodes of clusters with different names refuse each other.
         settings: limits and timeouts.
+        tls: certificates, by which the nodes prove themselves and encrypt; None for plain text.
     """
 
     def __init__(
@@ -75,6 +78,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         directory: str | os.PathLike[str],
         cluster: str = "machine",
         settings: NodeSettings | None = None,
+        tls: TlsSettings | None = None,
     ) -> None:
         if node not in members:
             raise ValueError(f"node {node} is not among the members {sorted(members)}")
@@ -86,6 +90,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         self._directory = directory
         self._cluster = cluster
         self._settings = settings or NodeSettings()
+        self._tls = tls
         self._stack = contextlib.AsyncExitStack()
         self._node: Node | None = None
         self._driver: Driver | None = None
@@ -152,7 +157,8 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         Raises:
             CannotListenError: its address is in use or does not belong to this machine.
             StorageError: its data directory cannot be used.
-            ValueError: the directory belongs to another node or cluster.
+            ValueError: the directory belongs to another node or cluster, or the files for TLS
+                cannot be used.
         """
         async with self._stack:
             await self._start()
@@ -172,6 +178,10 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         loop = asyncio.get_running_loop()
         enter = self._stack.enter_context
         address = next(m.peer_address for m in self._members if m.id == self._node_id)
+        tls = None
+        if self._tls is not None:
+            tls = enter(contextlib.closing(NodeTls(self._tls, self._node_id, address)))
+            tls.set_cluster(self._cluster)
         listeners = enter(contextlib.closing(await listen((address,), kind="peer")))
         store = self._open_store(enter(DirectoryDisk(self._directory, create=True)))
         enter(contextlib.closing(store))
@@ -219,7 +229,10 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             rng=rng,
             given_addresses={member.id: member.peer_address for member in self._members},
             on_failure=self._fail,
+            tls=tls,
         )
+        if tls is not None:
+            tls.watch(links.end_revoked_links)
         driver = Driver(
             node, loop, peers=links, log=log, snapshots=snapshots, on_failure=self._fail
         )

@@ -6,7 +6,7 @@ import logging
 import os
 import random
 import secrets
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from importlib.metadata import version
 from typing import TypeVar
@@ -21,24 +21,39 @@ from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.settings import NEVER
-from quorate.runtime.client_protocol import ClientProtocol
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError
+from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.founding import PATIENCE_S, cluster_to_join, has_data, why_not_new
+from quorate.runtime.founding import (
+    ACCESS_ADVICE,
+    PATIENCE_S,
+    cluster_to_join,
+    has_data,
+    why_not_new,
+)
+from quorate.runtime.handshakes import Handshakes
 from quorate.runtime.listening import Listeners, listen
 from quorate.runtime.log_writer import LogWriter
+from quorate.runtime.member_inquiry import inquire_when_needed
 from quorate.runtime.memory import resident_bytes
+from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.own_addresses import change_to_tell, unreachable_reason
 from quorate.runtime.peer_links import PeerLinks
 from quorate.runtime.process_setup import (
     fatal_error,
     fit_open_files,
     handle_signals,
+    handshake_limit,
     limit_garbage_collection,
+    report_failure,
     reuse_memory_of_large_values,
 )
 from quorate.runtime.snapshot_worker import SnapshotWorker
+from quorate.runtime.tls_settings import TlsSettings
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
@@ -67,6 +82,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         join: client addresses of nodes of an existing cluster, `HOST:PORT`. This node is made one
             of that cluster if it has no data.
         settings: limits and timeouts.
+        tls: None for plain text.
+        exposure: what other machines can reach without protection, for a warning; empty if nothing.
     """
 
     node: NodeId
@@ -79,6 +96,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     initialize: str | None = None
     join: tuple[str, ...] = ()
     settings: NodeSettings = NodeSettings()
+    tls: TlsSettings | None = None
+    exposure: str = ""
 
 
 class StartError(Exception):
@@ -120,6 +139,7 @@ def run_server(config: ServerConfig, surroundings: ServerEnvironment) -> None:
 
     Raises:
         CannotListenError: it cannot listen on its addresses. Nothing was written.
+        CertificateError: its files for TLS cannot be used. Nothing was written.
         StartError: its configuration or environment is wrong. Nothing was written.
         StorageError: the data directory cannot be used, or failed while the server ran. Everything
             that was acknowledged is durable.
@@ -131,8 +151,9 @@ def run_server(config: ServerConfig, surroundings: ServerEnvironment) -> None:
 async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     loop = asyncio.get_running_loop()
     stop = _Stop()
-    handle_signals(stop.request, log.info)
-    await _check_is_new(config, surroundings)
+    tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
+    handle_signals(stop.request, log.info, None if tls is None else tls.reload)
+    await _check_is_new(config, tls, surroundings)
     with (
         contextlib.closing(
             await listen(config.listen_client or (config.client_address,), kind="client")
@@ -143,7 +164,7 @@ async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
         surroundings.open_disk(
             config.data_dir, create=config.initialize is not None or bool(config.join)
         ) as disk,
-        contextlib.closing(await _open_store(config, disk, stop)) as store,
+        contextlib.closing(await _open_store(config, tls, disk, stop)) as store,
         contextlib.closing(
             LogWriter(store, loop, on_failure=stop.fail, on_warning=log.warning)
         ) as log_writer,
@@ -153,12 +174,13 @@ async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     ):
         connect_address = partial(surroundings.connect_address, config.node)
         await _run(
-            config, connect_address, store, log_writer, snapshot_worker, clients, peers, stop
+            config, tls, connect_address, store, log_writer, snapshot_worker, clients, peers, stop
         )
 
 
 async def _run(
     config: ServerConfig,
+    tls: NodeTls | None,
     connect_address: Callable[[str], str],
     store: Store,
     log_writer: LogWriter,
@@ -170,6 +192,8 @@ async def _run(
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(lambda _loop, context: _handle_loop_error(stop, context))
     identity = store.identity
+    if config.exposure:
+        log.warning("--insecure: %s", config.exposure)
     for warning in store.warnings:
         log.warning(warning)
     if not crc32c.IS_NATIVE:
@@ -178,7 +202,7 @@ async def _run(
             "this system. On one with glibc, such as Debian, it has"
         )
     rng = random.Random(secrets.randbits(64))
-    info = _node_info(config, identity, clients, peers)
+    info = _node_info(config, tls, identity, clients, peers)
     durable = store.take_durable_state()
     is_founding = len(identity.members) > 1 and durable.is_blank
     node = Node(
@@ -186,7 +210,7 @@ async def _run(
         durable=durable,
         rng=rng,
         now=monotonic_us(),
-        settings=fit_open_files(config.settings),
+        settings=fit_open_files(config.settings, tls_ports=0 if tls is None else 2),
         raft_state_bytes=store.raft_state_bytes,
         info=info,
         users=store.users,
@@ -199,6 +223,7 @@ async def _run(
         rng=rng,
         given_addresses={member.id: member.peer_address for member in config.members},
         connect_address=connect_address,
+        tls=tls,
     )
     driver = Driver(
         node,
@@ -207,6 +232,7 @@ async def _run(
         log=log_writer,
         snapshots=snapshot_worker,
         save_users=store.remember_users,
+        tls=tls,
     )
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
@@ -215,14 +241,14 @@ async def _run(
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
         reuse_memory_of_large_values()
-    await clients.accept(lambda: ClientProtocol(driver.clients))
-    await peers.accept(links.incoming_protocol)
-    _log_start(info, identity.node)
-    driver.start()
-    if is_founding:
-        await _found(driver, identity, stop)
-    await stop.wait()
-    clients.close()
+    with _maintaining_tls(config, tls, node, links):
+        async with _accepting_clients(clients, tls, driver):
+            await peers.accept(links.incoming_protocol)
+            _log_start(info, identity.node)
+            driver.start()
+            if is_founding:
+                await _found(driver, identity, partial(_access, config, tls), stop)
+            await stop.wait()
     await _leave(driver, stop, timeout_s=config.settings.stop_timeout_s)
     driver.stop()
     peers.close()
@@ -232,8 +258,66 @@ async def _run(
     log.info("node %d has stopped", identity.node)
 
 
+@contextlib.asynccontextmanager
+async def _accepting_clients(
+    listeners: Listeners, tls: NodeTls | None, driver: Driver
+) -> AsyncIterator[None]:
+    new_protocol = partial(ClientProtocol, driver.clients)
+    with contextlib.ExitStack() as stack:
+        stack.callback(listeners.close)
+        if tls is None:
+            await listeners.accept(new_protocol)
+        else:
+            handshakes = Handshakes(
+                lambda: tls.contexts.from_clients,
+                new_protocol,
+                plain_refusal=None if tls.accepts_plain_text else PLAIN_TEXT_REFUSAL,
+                limit=handshake_limit(),
+                log=ConnectionLog("client"),
+            )
+            stack.callback(handshakes.close)
+            await listeners.accept(handshakes.new_protocol)
+        yield
+
+
+@contextlib.contextmanager
+def _maintaining_tls(
+    config: ServerConfig, tls: NodeTls | None, node: Node, links: PeerLinks
+) -> Iterator[None]:
+    """Keeps the certificates up to date, and the members' list that they are compared with."""
+    if tls is None:
+        yield
+        return
+
+    def servers() -> list[str]:
+        members = (member.client_address for member in node.raft.configuration.members)
+        return sorted({*config.join, *members} - {config.client_address, ""})
+
+    cluster_id, access = node.overview.info.cluster_id, partial(_access, config, tls)
+    inquiring = asyncio.create_task(inquire_when_needed(links, cluster_id, servers, access))
+    inquiring.add_done_callback(report_failure)
+    if not node.raft.configuration.members:
+        links.has_unknown_host.set()  # before the leader is refused
+    tls.watch(links.end_revoked_links)
+    try:
+        yield
+    finally:
+        tls.close()
+        inquiring.cancel()
+
+
+def _access(config: ServerConfig, tls: NodeTls | None) -> Access:
+    """Returns how this node logs in at the client ports of other nodes."""
+    context = None if tls is None else tls.as_client()
+    return Access(password=config.settings.admin_password, tls=context)
+
+
 def _node_info(
-    config: ServerConfig, identity: Identity, clients: Listeners, peers: Listeners
+    config: ServerConfig,
+    tls: NodeTls | None,
+    identity: Identity,
+    clients: Listeners,
+    peers: Listeners,
 ) -> NodeInfo:
     return NodeInfo(
         client_address=config.client_address,
@@ -247,6 +331,8 @@ def _node_info(
         measure_memory=resident_bytes,
         client_sockets=clients.addresses,
         peer_sockets=peers.addresses,
+        tls_mode="off" if tls is None else tls.settings.mode,
+        list_certificates=tuple if tls is None else tls.statuses,
     )
 
 
@@ -279,11 +365,15 @@ def _log_start(info: NodeInfo, node: NodeId) -> None:
     if (info.client_sockets, info.peer_sockets) != ((info.client_address,), (info.peer_address,)):
         listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
         log.info("it listens on %s for clients and on %s for peers", *listening)
+    if info.tls_mode != "off":
+        log.info("it uses TLS, in the mode `%s`", info.tls_mode)
     for line in advice_on_speed():
         log.info(line)
 
 
-async def _found(driver: Driver, identity: Identity, stop: _Stop) -> None:
+async def _found(
+    driver: Driver, identity: Identity, access: Callable[[], Access], stop: _Stop
+) -> None:
     """Lets a node without data stand for election once the cluster is known to be new."""
     asking = asyncio.create_task(
         why_not_new(
@@ -292,6 +382,7 @@ async def _found(driver: Driver, identity: Identity, stop: _Stop) -> None:
             identity.members,
             data_id=identity.data_id,
             patience_s=PATIENCE_S,
+            access=access,
         )
     )
     reason = await _unless_stopped(asking, stop)
@@ -335,7 +426,9 @@ def _handle_loop_error(stop: _Stop, context: dict[str, object]) -> None:
         log.warning("a connection or look-up failed after its time: %s", context["exception"])
 
 
-async def _check_is_new(config: ServerConfig, surroundings: ServerEnvironment) -> None:
+async def _check_is_new(
+    config: ServerConfig, tls: NodeTls | None, surroundings: ServerEnvironment
+) -> None:
     """Checks that a cluster which is to be made does not exist yet.
 
     This node does not listen yet, so new nodes that start together do not wait for each other.
@@ -344,25 +437,32 @@ async def _check_is_new(config: ServerConfig, surroundings: ServerEnvironment) -
         return
     if not any(member.id == config.node for member in config.members):
         raise StartError(f"node {config.node} is not among the members of the new cluster")
-    reason = await why_not_new(config.initialize, config.node, config.members)
+    access = partial(_access, config, tls)
+    reason = await why_not_new(config.initialize, config.node, config.members, access=access)
     if reason is not None:
         raise StartError(reason)
 
 
-async def _open_store(config: ServerConfig, disk: Disk, stop: _Stop) -> Store:
+async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, stop: _Stop) -> Store:
     bound = config.settings.snapshots.max_raft_state
     segment_size = DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
     if not has_identity(disk) and (config.initialize is not None or config.join):
+        cluster_id = config.initialize or await _cluster_to_join(config, tls, stop)
+        if tls is not None:
+            tls.set_cluster(cluster_id)
         Store.initialize(
             disk,
-            cluster_id=config.initialize or await _cluster_to_join(config, stop),
+            cluster_id=cluster_id,
             node=config.node,
             data_id=secrets.token_hex(16),
             members=config.members if config.initialize is not None else (),
             segment_size=segment_size,
         )
     # Checked first, because opening the store writes: it counts the start.
-    _check_identity(config, load_identity(disk))
+    identity = load_identity(disk)
+    _check_identity(config, identity)
+    if tls is not None:
+        tls.set_cluster(identity.cluster_id)
     return Store.open(disk, segment_size=segment_size)
 
 
@@ -380,16 +480,21 @@ def _check_identity(config: ServerConfig, identity: Identity) -> None:
         )
 
 
-async def _cluster_to_join(config: ServerConfig, stop: _Stop) -> str:
+async def _cluster_to_join(config: ServerConfig, tls: NodeTls | None, stop: _Stop) -> str:
     """Returns the id of the cluster that this node is to join.
 
     Raises:
-        StartError: the server was stopped before it could reach a node of that cluster.
+        StartError: that cluster refuses the server, or the server was stopped before an answer.
     """
     asking = asyncio.create_task(
-        cluster_to_join(config.join, config.node, client_address=config.client_address)
+        cluster_to_join(
+            config.join, config.node, config.client_address, partial(_access, config, tls)
+        )
     )
-    cluster_id = await _unless_stopped(asking, stop)
+    try:
+        cluster_id = await _unless_stopped(asking, stop)
+    except AccessRefusedError as error:
+        raise StartError(f"cannot join: {str(error).rstrip('.')}. {ACCESS_ADVICE}") from error
     if cluster_id is None:
         raise StartError(f"stopped before any of {', '.join(config.join)} could be reached")
     return cluster_id

@@ -40,6 +40,9 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 MAGIC = b"QUORATE\n"
 """The first bytes in each direction; they tell a server of Quorate from any other program."""
 
+TLS_FIRST_BYTE = b"\x16"
+"""The type of a handshake's records (RFC 8446 §5.1). No plain client or server begins with it."""
+
 DEFAULT_MAX_FRAME_BYTES = LARGEST_REQUEST_BYTES + 1024 * 1024
 """An entry with the largest request fits in one message."""
 
@@ -247,6 +250,8 @@ class PeerConnection:
         """Returns the bytes behind the magic, which may itself arrive in pieces."""
         expected = self._missing_magic[: len(data)]
         if not data.startswith(expected):
+            if data.startswith(TLS_FIRST_BYTE):
+                raise FrameError("it uses TLS, and this node has no certificate (--tls-dir)")
             raise FrameError(f"not a quorate server, it sent {data[:32]!r}")
         self._missing_magic = self._missing_magic[len(expected) :]
         return data[len(expected) :]

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from quorate.runtime.peer_protocol import LOG_PERIOD_S, MAX_LINES_PER_PERIOD, PeerLog
+from quorate.runtime.connection_log import LOG_PERIOD_S, MAX_LINES_PER_PERIOD, ConnectionLog
 
 
 @pytest.fixture(autouse=True)
@@ -13,12 +13,12 @@ def _warnings_are_kept(caplog):
 
 
 def test_a_line_names_the_other_end(caplog):
-    PeerLog().warn(("10.0.0.1", 4711), "refused: no member", 0.0)
+    ConnectionLog("peer").warn(("10.0.0.1", 4711), "refused: no member", 0.0)
     assert caplog.messages == ["peer connection 10.0.0.1:4711 refused: no member"]
 
 
 def test_a_repetition_is_logged_once_a_period(caplog):
-    peer_log = PeerLog()
+    peer_log = ConnectionLog("peer")
     for port in range(1, 100):  # each connection comes from another port
         peer_log.warn(("10.0.0.1", port), "refused", 0.0)
     peer_log.warn(("10.0.0.1", 100), "refused", 0.99 * LOG_PERIOD_S)
@@ -28,7 +28,7 @@ def test_a_repetition_is_logged_once_a_period(caplog):
 
 
 def test_another_text_or_host_is_logged(caplog):
-    peer_log = PeerLog()
+    peer_log = ConnectionLog("peer")
     peer_log.warn(("10.0.0.1", 1), "refused", 0.0)
     peer_log.warn(("10.0.0.1", 1), "broken off", 0.0)
     peer_log.warn(("10.0.0.2", 1), "refused", 0.0)
@@ -36,7 +36,7 @@ def test_another_text_or_host_is_logged(caplog):
 
 
 def test_lines_per_period_are_limited(caplog):
-    peer_log = PeerLog()
+    peer_log = ConnectionLog("peer")
     for host in range(2 * MAX_LINES_PER_PERIOD):
         peer_log.warn((f"host {host}", 1), "refused", 0.0)
     assert len(caplog.messages) == MAX_LINES_PER_PERIOD

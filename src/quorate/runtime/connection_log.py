@@ -1,0 +1,34 @@
+"""Logs why connections were refused or aborted, without flooding the log."""
+
+import logging
+
+LOG_PERIOD_S = 60.0
+"""A refused server or client connects again and again: this is logged once in this time."""
+MAX_LINES_PER_PERIOD = 100
+"""Further different lines in that time are not logged."""
+
+log = logging.getLogger("quorate")
+
+
+class ConnectionLog:
+    """Logs what is wrong with connections of one kind, `peer` or `client`, without repetitions."""
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+        self._logged: dict[tuple[str, str], float] = {}  # the oldest first
+
+    def warn(self, address: tuple[str, int], text: str, now_s: float) -> None:
+        """Logs one line, unless this text was logged of this host within the last period.
+
+        Args:
+            address: host and port of the other end. With each connection the port changes.
+            text: what is wrong.
+            now_s: seconds of a monotonic clock.
+        """
+        logged = self._logged
+        while logged and now_s - next(iter(logged.values())) >= LOG_PERIOD_S:
+            del logged[next(iter(logged))]
+        host, port = address
+        if (host, text) not in logged and len(logged) < MAX_LINES_PER_PERIOD:
+            logged[host, text] = now_s
+            log.warning("%s connection %s:%s %s", self._kind, host, port, text)

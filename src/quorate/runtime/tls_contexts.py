@@ -1,0 +1,149 @@
+"""Makes the TLS contexts of a node from its files, and checks that they work."""
+
+import re
+import ssl
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple, NoReturn
+
+from cryptography import x509
+
+from quorate.node.status import CertificateStatus
+from quorate.runtime.system_errors import cause_of
+from quorate.runtime.tls_session import TlsSession, describe_distrust, describe_failure
+from quorate.runtime.tls_settings import CertificateError, TlsFiles
+from quorate.wire.peer_certificate import Certificate, Serial
+
+_REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
+
+
+class TlsContexts(NamedTuple):
+    """All that follows from one reading of the files.
+
+    Attributes:
+        from_clients: accepts clients.
+        from_peers: accepts other nodes.
+        to_peers: connects to other nodes. It checks no name: see `wire.peer_certificate`.
+        as_client: connects to the client ports of other nodes.
+        own: the certificate of this node.
+        revoked: the serial numbers of revoked certificates.
+        statuses: when each certificate expires, that of this node first.
+    """
+
+    from_clients: ssl.SSLContext
+    from_peers: ssl.SSLContext
+    to_peers: ssl.SSLContext
+    as_client: ssl.SSLContext
+    own: Certificate
+    revoked: frozenset[Serial]
+    statuses: tuple[CertificateStatus, ...]
+
+
+def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContexts:
+    """Reads the files.
+
+    Raises:
+        CertificateError: one cannot be used, or a node with the same files would refuse this one.
+    """
+    statuses = [*_certificates(files.cert, first="node"), *_certificates(files.ca)]
+    revoked: set[Serial] = set()
+    if files.crl is not None:
+        for revocations in _revocation_lists(files.crl):
+            issuer = frozenset(str(part.value) for part in revocations.issuer)
+            revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
+            if expires := revocations.next_update_utc:
+                statuses.append(_status("revocations", revocations.issuer, files.crl, expires))
+    from_clients, from_peers = _context(files, is_server=True), _context(files, is_server=True)
+    to_peers, as_client = _context(files, is_server=False), _context(files, is_server=False)
+    to_peers.check_hostname = False
+    if not authenticates_clients:
+        from_clients.verify_mode = ssl.CERT_NONE
+    own = _meet_itself(TlsSession(to_peers), TlsSession(from_peers), files)
+    return TlsContexts(
+        from_clients, from_peers, to_peers, as_client, own, frozenset(revoked), tuple(statuses)
+    )
+
+
+def _context(files: TlsFiles, *, is_server: bool) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_mode = ssl.CERT_REQUIRED
+    # An intermediate authority can be trusted without all else that its root has signed.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+    if is_server:
+        context.num_tickets = 0
+    if files.crl is not None:
+        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    for path in filter(None, (files.ca, files.crl)):
+        try:
+            context.load_verify_locations(path)
+        except OSError as error:
+            raise CertificateError(f"cannot use {path}: {error.strerror}") from error
+    _load_key(context, files)
+    return context
+
+
+def _load_key(context: ssl.SSLContext, files: TlsFiles) -> None:
+    def refuse_pass_phrase() -> NoReturn:  # OpenSSL would ask at the terminal
+        raise CertificateError(f"{files.key} has a pass phrase: remove it with `openssl pkey`")
+
+    if b"PRIVATE KEY-----" not in _read(files.key):
+        raise CertificateError(f"{files.key} holds no private key in PEM format")
+    try:
+        context.load_cert_chain(files.cert, files.key, password=refuse_pass_phrase)
+    except OSError as error:
+        problem = f"cannot use {files.cert} with the key {files.key}: {error.strerror}"
+        if getattr(error, "reason", "") in {"KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
+            problem = f"{files.key} is not the key of the certificate {files.cert}"
+        raise CertificateError(problem) from error
+
+
+def _meet_itself(client: TlsSession, server: TlsSession, files: TlsFiles) -> Certificate:
+    """Returns the node's certificate as other nodes see it, after a handshake in memory."""
+    try:
+        while not (client.is_established and server.is_established):
+            client.shake_hands(server.take_output())
+            server.shake_hands(client.take_output())
+    except ssl.SSLCertVerificationError as error:
+        raise CertificateError(f"{files.cert} is {describe_distrust(error)}") from error
+    except ssl.SSLError as error:
+        raise CertificateError(f"cannot use {files.cert}: {describe_failure(error)}") from error
+    return server.certificate()
+
+
+def _certificates(path: Path, *, first: str = "authority") -> Iterator[CertificateStatus]:
+    content = _read(path)
+    try:
+        for place, held in enumerate(x509.load_pem_x509_certificates(content)):
+            kind = "authority" if place else first
+            yield _status(kind, held.subject, path, held.not_valid_after_utc)
+    except (ValueError, x509.InvalidVersion) as error:
+        raise CertificateError(f"{path} has to hold certificates in PEM format") from error
+
+
+def _revocation_lists(path: Path) -> list[x509.CertificateRevocationList]:
+    content = _read(path)
+    try:
+        lists = [x509.load_pem_x509_crl(block) for block in _REVOCATION_LIST.findall(content)]
+    except (ValueError, x509.InvalidVersion):
+        lists = []
+    if not lists or b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there
+        raise CertificateError(
+            f"{path} has to hold lists of revocations (version 2) in PEM format, and nothing else"
+        )
+    return lists
+
+
+def _status(kind: str, name: x509.Name, path: Path, expires: datetime) -> CertificateStatus:
+    shown = str(path).encode(errors="replace").decode()  # JSON has no room for other bytes
+    return CertificateStatus(kind, name.rfc4514_string(), shown, int(expires.timestamp()) * 1000)
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise CertificateError(f"cannot read {path}: {cause_of(error)}") from error

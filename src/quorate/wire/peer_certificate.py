@@ -1,0 +1,99 @@
+"""Which node a certificate proves, once TLS has shown that a trusted authority has signed it.
+
+A certificate with a URI `quorate://CLUSTER/NODE` proves that node and no other. Any other
+certificate proves a node if it holds the host of that node's peer address. The address has to come
+from the members' list or from the operator: the one in a hello proves nothing.
+"""
+
+import contextlib
+import ipaddress
+from collections.abc import Sequence
+from urllib.parse import quote
+
+import msgspec
+
+_SCHEME = "quorate://"
+_MAX_SHOWN_CHARACTERS = 200
+
+
+class Serial(msgspec.Struct, frozen=True):
+    """Names a certificate in a list of revocations.
+
+    Attributes:
+        issuer: the values in the name of its authority.
+        number: unique for that authority.
+    """
+
+    issuer: frozenset[str]
+    number: int
+
+
+class Certificate(msgspec.Struct, frozen=True, kw_only=True):
+    """The alternative names of a verified certificate. Its subject does not count (RFC 9525 §2).
+
+    Attributes:
+        uris: of any scheme.
+        names: of hosts; the first label may be `*`.
+        addresses: IPv4 and IPv6.
+        serial: by which it is revoked.
+    """
+
+    uris: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+    serial: Serial | None = None
+
+    @property
+    def node_uris(self) -> tuple[str, ...]:
+        """The URIs that name nodes."""
+        return tuple(uri for uri in self.uris if uri.lower().startswith(_SCHEME))
+
+    def holds_host(self, host: str) -> bool:
+        """Tells whether it is valid for a name or an IP address."""
+        address = _ip_address(host)
+        if address is not None:
+            return address in map(_ip_address, self.addresses)
+        name = host.rstrip(".").lower()
+        with contextlib.suppress(UnicodeError):
+            name = name.encode("idna").decode()
+        parent = name.partition(".")[2]
+        matching = {name, f"*.{parent}"} if "." in parent else {name}
+        return any(held.lower() in matching for held in self.names)
+
+
+def node_uri(cluster_id: str, node: int) -> str:
+    """Returns the URI that proves a node."""
+    return f"{_SCHEME}{quote(cluster_id, safe='')}/{node}"
+
+
+def why_unproven(
+    certificate: Certificate, cluster_id: str, node: int, hosts: Sequence[str]
+) -> str | None:
+    """Returns why a certificate does not prove a node; None if it does.
+
+    Args:
+        certificate: of the server that claims to be the node.
+        cluster_id: the cluster.
+        node: the node.
+        hosts: of the node's peer addresses; none if it is not known as a member.
+    """
+    uri = node_uri(cluster_id, node)
+    held = certificate.node_uris
+    if held:
+        if uri in held:
+            return None
+        needed = uri
+    elif any(map(certificate.holds_host, hosts)):
+        return None
+    else:
+        held = certificate.names + certificate.addresses
+        needed = " or ".join((uri, *(hosts or ["its host in the members' list, which lacks it"])))
+    shown = ascii(", ".join(held))[1:-1][:_MAX_SHOWN_CHARACTERS] or "no node or host"
+    return f"the certificate of node {node} is for {shown}: that node needs one for {needed}"
+
+
+def _ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(text.partition("%")[0])
+    except ValueError:
+        return None
