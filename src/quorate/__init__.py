@@ -20,13 +20,17 @@ from typing import TYPE_CHECKING
 
 from quorate import compilation  # noqa: F401 - first: chooses how the other modules are loaded
 from quorate.clerk.errors import (
+    AccessError,
+    AuthenticationError,
     ClerkError,
     CommandError,
+    NoPermissionError,
     NotExecutedError,
     OutcomeUnknownError,
     ReplyLostError,
     SessionExpiredError,
     SessionMisusedError,
+    TlsError,
     TooManyCallsError,
     TooManySessionsError,
     UnavailableError,
@@ -37,18 +41,22 @@ from quorate.runtime.clerk import Clerk
 from quorate.runtime.transactions import AsyncTransaction, Transaction
 
 __all__ = [
+    "AccessError",
     "AsyncClerk",
     "AsyncTransaction",
+    "AuthenticationError",
     "Clerk",
     "ClerkError",
     "ClerkSettings",
     "CommandError",
+    "NoPermissionError",
     "NotExecutedError",
     "OutcomeUnknownError",
     "ReplicatedMachine",
     "ReplyLostError",
     "SessionExpiredError",
     "SessionMisusedError",
+    "TlsError",
     "TooManyCallsError",
     "TooManySessionsError",
     "Transaction",

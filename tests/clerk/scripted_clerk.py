@@ -23,8 +23,8 @@ OK = b"OK"
 class ScriptedClerk:
     """One core and its clock, which stands still except in `wait`."""
 
-    def __init__(self, servers=SERVERS, settings=FIXED):
-        self.core = ClerkCore(servers, random.Random(1), settings)
+    def __init__(self, servers=SERVERS, settings=FIXED, login=()):
+        self.core = ClerkCore(servers, random.Random(1), settings, login)
         self.now = 0
         self.connection = 0
         self.servers = {}

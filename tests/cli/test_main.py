@@ -11,7 +11,6 @@ from tests.cli.running import QUORATE, error_of, quorate
 
 from quorate.cli.environment import unknown_variables, variables_of
 from quorate.cli.main import cli
-from quorate.cli.parameters import SERVERS_VARIABLE
 from quorate.cli.serve import serve
 
 STATUS = "status --servers 127.0.0.1:1 --json"
@@ -128,7 +127,7 @@ def commands_of(group):
 
 def test_variables_of_all_commands_are_known():
     names = {name for c in commands_of(cli) for p in c.params for name in variables_of(p)}
-    assert SERVERS_VARIABLE in names
+    assert "QUORATE_SERVERS" in names
     assert list(unknown_variables(dict.fromkeys(names, ""))) == []
 
 

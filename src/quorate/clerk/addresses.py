@@ -12,7 +12,7 @@ _ZERO = re.compile(r"0x?0*(\.0x?0*){0,3}", re.IGNORECASE)
 """All spellings of 0.0.0.0 that the system accepts."""
 _MAPPED_ZERO = 0xFFFF << 32  # ::ffff:0.0.0.0
 _PLAIN = {"http", "redis", "tcp"}
-_ENCRYPTED = {"https", "rediss"}
+TLS_SCHEMES = {"https", "rediss"}
 
 
 class Address(NamedTuple):
@@ -20,6 +20,11 @@ class Address(NamedTuple):
 
     host: str
     port: int
+
+    @property
+    def certified_name(self) -> str:
+        """The host as certificates hold it: without a final dot, or the zone of an IPv6 address."""
+        return self.host.partition("%")[0].removesuffix(".")
 
     @property
     def is_wildcard(self) -> bool:
@@ -100,21 +105,24 @@ def clean_address(text: str) -> str:
     slash or database number 0.
 
     Raises:
-        ValueError: the text is not an address, or asks for something that Quorate does not have,
-            such as encryption. The error says what is wrong.
+        ValueError: the text is not an address, or holds more, such as a password; `urls` parses
+            those of clients. The error says what is wrong.
     """
     bare = text.strip(_BLANKS_AND_QUOTES)
     scheme, separator, rest = bare.rpartition("://")
     if "@" in rest:
         *_, host = rest.rpartition("@")
         raise ValueError(
-            f"bad server address '...@{host}': it holds a user or a password, which Quorate does "
-            "not have yet; leave out what stands before the host"
+            f"bad server address '...@{host}': it holds a user or a password, which do not "
+            "belong here; leave out what stands before the host"
         )
-    if scheme.lower() in _ENCRYPTED:
+    if "?" in bare:  # a password may follow
+        start = bare.partition("?")[0]
+        raise ValueError(f"bad server address '{start}?...': leave out the options from ? on")
+    if scheme.lower() in TLS_SCHEMES:
         raise ValueError(
-            f"bad server address {text!r}: {scheme}:// asks for encryption, which Quorate does not "
-            f"have yet; write {rest}"
+            f"bad server address {text!r}: {scheme}:// asks for encryption, which is chosen by "
+            f"options here; write {rest}"
         )
     if separator and scheme.lower() not in _PLAIN:
         raise ValueError(f"bad server address {text!r}: {scheme}:// is not known here; {_FORM}")
@@ -169,8 +177,17 @@ def split_addresses(text: str) -> list[str]:
     Raises:
         ValueError: one of them is not an address; see `clean_address`.
     """
-    parts = (part.strip(_BLANKS_AND_QUOTES) for part in re.split(r"[\s,;]", text))
-    return [clean_address(part) for part in parts if part]
+    return [clean_address(part) for part in address_texts(text)]
+
+
+def address_texts(servers: str | Iterable[str]) -> list[str]:
+    """Splits one list of addresses or several; raises `TypeError` for what is no string."""
+    parts: list[str] = []
+    for text in [servers] if isinstance(servers, str) else servers:
+        if not isinstance(text, str):
+            raise TypeError(f"a server address is a str, not {type(text).__name__}; {_FORM}")
+        parts += [part.strip(_BLANKS_AND_QUOTES) for part in re.split(r"[\s,;]", text)]
+    return [part for part in parts if part]
 
 
 def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
@@ -183,11 +200,7 @@ def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
         ValueError: one of them is not an address, or there is none.
         TypeError: one of them is not a string.
     """
-    texts = [servers] if isinstance(servers, str) else list(servers)
-    for text in texts:
-        if not isinstance(text, str):
-            raise TypeError(f"a server address is a str, not {type(text).__name__}; {_FORM}")
-    addresses = dict.fromkeys(address for text in texts for address in split_addresses(text))
+    addresses = dict.fromkeys(map(clean_address, address_texts(servers)))
     if not addresses:
         raise ValueError(f"no server address given: {_FORM}")
     return tuple(addresses)

@@ -15,6 +15,8 @@ from collections import deque
 from collections.abc import Sequence
 
 from quorate.clerk.addresses import parse_address
+from quorate.clerk.admission import Admission
+from quorate.clerk.errors import AccessError, NoPermissionError, TlsError, access_error_of
 from quorate.clerk.link import (
     LEADER_QUERY,
     SERVERS_QUERY,
@@ -33,6 +35,8 @@ from quorate.wire.resp_client import ReceivedReply
 
 PROGRESS_CHECK_US = 1_000_000
 """While a reply is due, the driver checks this often whether bytes have moved."""
+LOGIN_DELAY_US = 2_500_000
+"""A server may hold a login back this long, after wrong passwords from the same address."""
 
 _NO_GREETING = (
     "it ended the connection without an answer; if this is a node's address for the other nodes, "
@@ -52,13 +56,16 @@ class ServerConnections:
     Args:
         servers: chooses the next server.
         settings: timeouts and limits.
+        login: the first command of each connection; empty for none.
     """
 
-    def __init__(self, servers: ServerChoice, settings: ClerkSettings) -> None:
+    def __init__(self, servers: ServerChoice, settings: ClerkSettings, login: Arguments) -> None:
         self.last_failure: str | None = None
         """For people: the last failure since a request succeeded."""
         self._servers = servers
         self._settings = settings
+        self._login = login
+        self._admission = Admission()
         self._current: Serving | None = None
         self._links: dict[int, Serving] = {}  # the current one, and those with replies due
         self._attempts: dict[int, Attempt] = {}
@@ -86,22 +93,26 @@ class ServerConnections:
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
             queries = self._queries()
+            login_delay_us = LOGIN_DELAY_US if self._login else 0
             self._attempts[number] = Greeting(
                 number=number,
                 server=attempt.server,
                 aim=attempt.aim,
-                deadline=now + self._settings.connect_timeout_us,
+                deadline=now + self._settings.connect_timeout_us + login_delay_us,
                 queries=deque(queries),
+                awaits_login=bool(self._login),
             )
-            self._outgoing[number] = [query.arguments() for query in queries]
+            self._outgoing[number] = [self._login] if self._login else []
+            self._outgoing[number] += [query.arguments() for query in queries]
 
-    def lost(self, number: int, now: int, reason: str) -> Unanswered:
+    def lost(self, number: int, now: int, reason: str, *, is_tls_problem: bool) -> Unanswered:
         """Handles a connection that has ended or could not be made.
 
         Args:
             number: the connection's.
             now: microseconds.
             reason: for people; empty if it is not known.
+            is_tls_problem: the reason is that TLS with this server cannot work.
 
         Returns:
             The requests that have to be sent again.
@@ -109,7 +120,8 @@ class ServerConnections:
         attempt = self._attempts.get(number)
         if attempt is not None:
             usual_reason = _NO_GREETING if isinstance(attempt, Greeting) else "no connection"
-            self._attempt_failed(attempt, reason or usual_reason, now)
+            refusal = TlsError if is_tls_problem else None
+            self._attempt_failed(attempt, reason or usual_reason, now, refusal)
         link = self._links.get(number)
         if link is None:
             return ()
@@ -138,8 +150,7 @@ class ServerConnections:
             return request
         if self._learn(request, reply, at=link.server) and link is self._current:
             if request is SERVERS_QUERY:  # this server is no longer part of the cluster
-                self._current = None
-                self._next_attempt_at = now
+                self.retire(number, now)
             else:
                 self._connect_to_leader(now)
         return None
@@ -152,6 +163,13 @@ class ServerConnections:
 
     def _greeting_answered(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
         server = greeting.server
+        refusal = access_error_of(reply)
+        if greeting.awaits_login and not isinstance(reply, ErrorReply):
+            greeting.awaits_login = False
+            return
+        if greeting.awaits_login or refusal not in {None, NoPermissionError}:
+            self._attempt_failed(greeting, str(reply), now, refusal)
+            return
         self._servers.mark_reachable(server)
         query = greeting.queries.popleft()
         if query is SERVERS_QUERY:
@@ -201,6 +219,12 @@ class ServerConnections:
         elif may_be_working and link is self._current:
             self._servers.prefer_to_resume(link.server)
         self._mark_failed(link, str(refusal))
+
+    def retire(self, number: int, now: int) -> None:
+        """Sends further calls on a new connection; this one ends when its replies have arrived."""
+        if self._links[number] is self._current:
+            self._current = None
+            self._next_attempt_at = now
 
     def _mark_failed(self, link: Serving, failure: str) -> None:
         """Has the next `advance` end the connection; replies until then still count."""
@@ -267,13 +291,21 @@ class ServerConnections:
 
     # ------------------------------------------------------------------ what to do
 
+    def take_denial(self) -> AccessError | None:
+        """Returns the error for all calls, once, if no server lets the Clerk in."""
+        if self._links or self._standby is not None:
+            return None
+        return self._admission.take_denial(self._servers.known)
+
     def advance(self, now: int, *, has_work: bool) -> Unanswered:
         """Ends and begins connections as is due; returns the requests to send again."""
         unanswered: list[ClerkRequest] = []
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
                 unanswered += self._end(link, now)
-        if has_work and self._current is None and now >= self._next_attempt_at:
+        if not has_work:
+            self._admission.reset()  # the next call may come much later
+        elif self._current is None and now >= self._next_attempt_at:
             self._begin_attempt(now)
         return unanswered
 
@@ -344,6 +376,7 @@ class ServerConnections:
     def _serve(self, chosen: Greeting | Standby, now: int) -> None:
         """Sends all further calls to this server, and ends the other attempts."""
         del self._attempts[chosen.number]
+        self._admission.reset()
         for attempt in list(self._attempts.values()):
             if isinstance(chosen, Standby) and attempt.aim is Aim.LEADER:
                 continue  # the leader takes over when it has answered
@@ -361,7 +394,9 @@ class ServerConnections:
             is_new_leader=chosen.aim is Aim.LEADER,
         )
 
-    def _attempt_failed(self, attempt: Attempt, failure: str, now: int) -> None:
+    def _attempt_failed(
+        self, attempt: Attempt, failure: str, now: int, refusal: type[AccessError] | None = None
+    ) -> None:
         self._drop(attempt)
         if attempt.aim is Aim.LEADER:
             self._servers.mark_leader_unreachable(attempt.server)
@@ -372,6 +407,8 @@ class ServerConnections:
             self._serve(self._standby, now)
             return
         self.last_failure = f"{attempt.server}: {failure}"
+        error = None if refusal is None else refusal(self.last_failure)
+        self._admission.note_failure(attempt.server, error)
         self._next_attempt_at = now + self._servers.next_wait_us()
 
     def _drop(self, attempt: Attempt) -> None:

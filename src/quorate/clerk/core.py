@@ -23,16 +23,20 @@ from quorate.clerk.backoff import Backoff
 from quorate.clerk.connections import ServerConnections, Unanswered
 from quorate.clerk.deadlines import Deadlines
 from quorate.clerk.errors import (
+    AccessError,
     Meaning,
     NotExecutedError,
+    OutcomeUnknownError,
     TooManyCallsError,
     UnavailableError,
     error_of,
+    exception_of,
     meaning_of,
 )
 from quorate.clerk.operations import Operation, UnexpectedReplyError, integer
 from quorate.clerk.ready import CallOutcome, ClerkReady
 from quorate.clerk.requests import (
+    Arguments,
     ClerkRequest,
     ClusterQuery,
     Fence,
@@ -57,17 +61,22 @@ class ClerkCore:
             the servers themselves give.
         rng: for the jitter of pauses.
         settings: limits and timeouts.
+        login: the `AUTH` command that each connection begins with; empty for none.
     """
 
     def __init__(
-        self, servers: Sequence[str], rng: random.Random, settings: ClerkSettings | None = None
+        self,
+        servers: Sequence[str],
+        rng: random.Random,
+        settings: ClerkSettings | None = None,
+        login: Arguments = (),
     ) -> None:
         settings = settings or ClerkSettings()
         write_backoff = Backoff(
             minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
         )
         self._max_calls = settings.max_calls
-        self._connections = ServerConnections(ServerChoice(servers, rng, settings), settings)
+        self._connections = ServerConnections(ServerChoice(servers, rng, settings), settings, login)
         self._writes = Writes(settings.window, write_backoff)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
@@ -103,6 +112,7 @@ class ClerkCore:
             self._writes.add(write)
         else:
             self._calls[ticket] = self._unsent_reads[ticket] = ReadCall(ticket, operation)
+            self._writes.resume_fence()
         if deadline is not None:
             self._deadlines.add(ticket, deadline)
             if deadline <= now:
@@ -155,6 +165,24 @@ class ClerkCore:
                 self._finish(call, UnavailableError(f"the read was not answered: {why}"))
         self._stop_sending(call)
 
+    def _deny_all(self, denial: AccessError) -> None:
+        """Ends all calls, because no server lets the Clerk in."""
+        for call in list(self._calls.values()):
+            if isinstance(call, WriteCall) and call.may_be_executed:
+                why = f"sent before without a reply, then refused: {denial}"
+                self._finish(call, OutcomeUnknownError(why))
+            else:
+                self._finish(call, type(denial)(str(denial)))
+            self._stop_sending(call)
+        self._writes.suspend_fence()  # or an idle Clerk would repeat a wrong password for ever
+
+    def _deny_reads(self, refusal: ErrorReply) -> None:
+        """Ends the reads that wait for a fence which the Clerk is not allowed to send."""
+        why = f"an earlier write with an unknown outcome cannot be settled: {refusal}"
+        for read in list(self._unsent_reads.values()):
+            self._finish(read, exception_of(refusal.code)(why))
+            self._stop_sending(read)
+
     def _end_overdue_calls(self) -> None:
         why = "the deadline has come"
         if failure := self._connections.last_failure:
@@ -189,10 +217,17 @@ class ClerkCore:
         self._now = now
         self._connections.connected(connection, now)
 
-    def connection_lost(self, connection: int, now: int, reason: str = "") -> None:
-        """Reports that a connection has ended or could not be made, and the reason if known."""
+    def connection_lost(
+        self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False
+    ) -> None:
+        """Reports that a connection has ended or could not be made, and the reason if known.
+
+        `is_tls_problem` says that TLS with this server cannot work, however often it is tried.
+        """
         self._now = now
-        self._send_again(self._connections.lost(connection, now, reason))
+        self._send_again(
+            self._connections.lost(connection, now, reason, is_tls_problem=is_tls_problem)
+        )
 
     def disconnected(self, now: int) -> None:
         """Reports that all connections have ended."""
@@ -239,6 +274,7 @@ class ClerkCore:
         if not read.has_ended:
             self._unsent_reads[read.ticket] = read
             self._unsent_reads.move_to_end(read.ticket, last=False)
+            self._writes.resume_fence()
 
     # ------------------------------------------------------------------ replies
 
@@ -263,6 +299,8 @@ class ClerkCore:
 
     def _refused(self, connection: int, request: ClerkRequest, refusal: ErrorReply) -> None:
         meaning = meaning_of(refusal.code)
+        if refusal.code == "NOAUTH":  # the next call logs in again
+            self._connections.retire(connection, self._now)
         match request:
             case WriteCall():
                 self._finish_failed(self._writes.refused(request, refusal, self._now))
@@ -270,6 +308,8 @@ class ClerkCore:
                 self._finish_failed(self._writes.session_refused(refusal, self._now))
             case Fence():
                 self._finish_failed(self._writes.fence_refused(request, refusal, self._now))
+                if request.is_suspended:
+                    self._deny_reads(refusal)
             case ReadCall():
                 if meaning is not Meaning.INVALID:
                     # Whatever the reason, this server could not answer, and another one may.
@@ -287,10 +327,12 @@ class ClerkCore:
 
     @property
     def _has_work(self) -> bool:
-        return not self._is_closed and (bool(self._calls) or self._writes.needs_fence)
+        return not self._is_closed and (bool(self._calls) or self._writes.has_fence_to_send)
 
     def take_ready(self) -> ClerkReady:
         """Returns what the driver has to do now, each thing once."""
+        if (denial := self._connections.take_denial()) is not None:
+            self._deny_all(denial)
         self._send_again(self._connections.advance(self._now, has_work=self._has_work))
         self._send()
         disconnect, connect, requests = self._connections.take_orders()

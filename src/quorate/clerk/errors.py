@@ -27,6 +27,22 @@ class CommandError(NotExecutedError):
     """
 
 
+class AccessError(NotExecutedError):
+    """The Clerk is not let in, or not allowed to do this. Calling again does not help."""
+
+
+class AuthenticationError(AccessError):
+    """The servers need a password, or refuse this user or password."""
+
+
+class NoPermissionError(AccessError):
+    """The user may not use this command or key."""
+
+
+class TlsError(AccessError):
+    """A certificate is not trusted, or only one side uses TLS."""
+
+
 class UnavailableError(NotExecutedError):
     """No server answered the read before its deadline. Reads change nothing."""
 
@@ -86,6 +102,9 @@ class Meaning(enum.Enum):
 _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "ERR": (Meaning.INVALID, CommandError),
     "WRONGTYPE": (Meaning.INVALID, CommandError),
+    "NOAUTH": (Meaning.INVALID, AuthenticationError),
+    "WRONGPASS": (Meaning.INVALID, AuthenticationError),
+    "NOPERM": (Meaning.INVALID, NoPermissionError),
     "NOTEXECUTED": (Meaning.TRY_ELSEWHERE, NotExecutedError),
     "NOTLEADER": (Meaning.TRY_ELSEWHERE, NotExecutedError),
     "WINDOW": (Meaning.TRY_LATER, NotExecutedError),
@@ -102,10 +121,14 @@ _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 """The Clerk sends only what the latest level has, so an earlier level is the cause of these."""
 
 
-def refuses_access(reply: ErrorReply) -> bool:
-    """Whether an error says that the client lacks a login, a permission or TLS."""
-    needs_tls = reply.code == "ERR" and reply.text.startswith("this node accepts only TLS")
-    return needs_tls or reply.code in {"WRONGPASS", "NOAUTH", "NOPERM"}
+def access_error_of(reply: object) -> type[AccessError] | None:
+    """Returns the exception for a reply that asks for a login, a permission or TLS; else None."""
+    if not isinstance(reply, ErrorReply):
+        return None
+    if reply.code == "ERR" and reply.text.startswith("this node accepts only TLS"):
+        return TlsError
+    exception = exception_of(reply.code)
+    return exception if issubclass(exception, AccessError) else None
 
 
 def meaning_of(code: str) -> Meaning:

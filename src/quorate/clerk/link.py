@@ -9,6 +9,9 @@ and which one leads. A server that names another one as the leader stands by for
 the leader may answer. A connection in any state but `Serving` is an attempt; several attempts may
 be in progress. New calls are sent on the connection that began to serve last. An earlier one stays
 open until its replies have arrived.
+
+A login is part of the greeting, so no call is sent before it has succeeded. After a refused login,
+a server would execute calls as the default user.
 """
 
 from collections import deque
@@ -44,6 +47,7 @@ class Greeting(msgspec.Struct, eq=False):
         aim: why the Clerk connects to it.
         deadline: when the attempt times out.
         queries: without an answer, in the order sent; the last one asks for the leader.
+        awaits_login: the next reply is that to the login, which was sent before the queries.
         is_removed: the server has answered that it is no longer part of the cluster.
     """
 
@@ -52,6 +56,7 @@ class Greeting(msgspec.Struct, eq=False):
     aim: Aim
     deadline: int
     queries: deque[ClusterQuery]
+    awaits_login: bool = False
     is_removed: bool = False
 
 

@@ -139,12 +139,14 @@ class Fence(msgspec.Struct, eq=False):
         seq: the write's number.
         command: the write's command.
         is_in_flight: its last sending has no reply yet.
+        is_suspended: the Clerk was not allowed to send it, and tries again for the next read.
     """
 
     session: ClerkSession
     seq: int
     command: Arguments
     is_in_flight: bool = False
+    is_suspended: bool = False
 
     @property
     def can_be_sent(self) -> bool:

@@ -63,6 +63,11 @@ class ServerChoice:
             minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
         )
 
+    @property
+    def known(self) -> tuple[str, ...]:
+        """All servers that have a turn if none serves."""
+        return tuple(dict.fromkeys(self._learned + self._seeds))
+
     # ------------------------------------------------------------------ answers of servers
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
@@ -186,7 +191,7 @@ class ServerChoice:
         servers = self._learned
         # Servers that do not know yet that they were removed can be reached, but never serve.
         if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
-            servers = tuple(dict.fromkeys(servers + self._seeds))
+            servers = self.known
         if self._last in servers:
             following = servers.index(self._last) + 1
             servers = servers[following:] + servers[:following]

@@ -21,6 +21,7 @@ from quorate.clerk.errors import (
     OutcomeUnknownError,
     SessionExpiredError,
     TooManySessionsError,
+    access_error_of,
     error_of,
     exception_of,
     meaning_of,
@@ -57,6 +58,10 @@ class Writes:
         return self._fence is not None
 
     @property
+    def has_fence_to_send(self) -> bool:
+        return self._fence is not None and not self._fence.is_suspended
+
+    @property
     def resume_at(self) -> int | None:
         """When the pause ends in which nothing is sent; None if there is none."""
         return self._resume_at
@@ -77,7 +82,11 @@ class Writes:
         if session is None:
             return self._next_session_request()
         fence = self._fence
-        if fence is not None and not fence.is_in_flight and fence.can_be_sent:
+        if (
+            fence is not None
+            and not (fence.is_in_flight or fence.is_suspended)
+            and fence.can_be_sent
+        ):
             fence.is_in_flight = True
             return fence
         if self._to_resend:
@@ -237,10 +246,20 @@ class Writes:
             return self._session_expired(fence.session, now)
         if meaning is Meaning.TRY_LATER:
             self._pause(now)
+        elif access_error_of(refusal) is not None:
+            fence.is_suspended = True  # the write may still arrive when the user is allowed again
         elif meaning in {Meaning.SESSION_MISUSED, Meaning.INVALID}:
             # If the fence is invalid, sending it again does not help; later writes carry `acked`.
             self.fenced(fence)
         return []
+
+    def suspend_fence(self) -> None:
+        if self._fence is not None:
+            self._fence.is_suspended = True
+
+    def resume_fence(self) -> None:
+        if self._fence is not None:
+            self._fence.is_suspended = False
 
     def fence_lost(self, fence: Fence) -> None:
         """Handles a connection that was lost before the fence's reply arrived."""

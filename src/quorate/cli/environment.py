@@ -5,11 +5,11 @@ from collections.abc import Iterator, Mapping
 
 import click
 
-from quorate.cli.parameters import SERVERS_VARIABLE
+from quorate.cli.cluster_options import CLUSTER_VARIABLES
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
-_OF_ALL_COMMANDS = (SERVERS_VARIABLE, COMPILE_VARIABLE)
+_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE, "QUORATE_ADMIN_PASSWORD")
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables

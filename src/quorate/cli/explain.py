@@ -8,11 +8,13 @@ from types import MappingProxyType
 
 import click
 
+from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import format_duration
-from quorate.cli.parameters import answer_timeout_option, servers_option
+from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import survey
 from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
+from quorate.runtime.access import Access
 from quorate.runtime.ask import leader_among
 from quorate.runtime.own_addresses import unreachable_reason
 
@@ -20,15 +22,15 @@ _NO_TROUBLES: Mapping[str, str] = MappingProxyType({})
 
 
 @click.command()
-@servers_option
+@cluster_options
 @answer_timeout_option
-def explain(servers: tuple[str, ...], timeout: float) -> None:
+def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     """Says what is wrong with the cluster and what to do.
 
     It asks the given nodes and all members that they know. The exit status is 1 if the cluster does
     not serve requests.
     """
-    seen = asyncio.run(survey(servers, timeout_s=timeout))
+    seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
     findings, serves = explanation(seen.statuses, seen.troubles)
     for line in findings:
         click.echo(line)

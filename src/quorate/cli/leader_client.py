@@ -8,15 +8,17 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.survey import common_cluster, only_cluster
+from quorate.cli.survey import ask_each, check_admitted, common_cluster, only_cluster, statuses_in
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import MemberStatus, NodeStatus
+from quorate.runtime.access import ANONYMOUS, Access
 from quorate.runtime.ask import (
+    AccessRefusedError,
     NoAnswerError,
     ask,
     ask_status,
-    ask_statuses,
     command_to_member,
     leader_among,
     read_status,
@@ -49,9 +51,14 @@ class LeaderClient:
     Args:
         servers: client addresses of some of the cluster's nodes.
         timeout_s: the time limit for all calls together, in seconds.
+        access: TLS and the login.
     """
 
-    def __init__(self, servers: Sequence[str], *, timeout_s: float) -> None:
+    def __init__(
+        self, servers: Sequence[str], *, timeout_s: float, access: Access = ANONYMOUS
+    ) -> None:
+        self._access = access
+        self._may_have_ordered = False
         self._given = tuple(servers)
         self._servers = list(servers)  # the given ones come first
         self._cluster_id: str | None = None
@@ -90,11 +97,11 @@ class LeaderClient:
         Raises:
             NoAnswerError: it does not answer soon.
         """
-        return await read_status(server, timeout_s=self._answer_timeout_s)
+        return await read_status(server, timeout_s=self._answer_timeout_s, access=self._access)
 
     async def status_of(self, server: str) -> NodeStatus | None:
         """Returns the status of one server; None if it does not answer soon."""
-        return await ask_status(server, timeout_s=self._answer_timeout_s)
+        return await ask_status(server, timeout_s=self._answer_timeout_s, access=self._access)
 
     async def _statuses(self) -> list[NodeStatus]:
         """Asks the last known leader; if it no longer leads, asks all known servers.
@@ -107,7 +114,10 @@ class LeaderClient:
                 return leader_alone
             self._leader = None
         servers = tuple(self._servers)
-        answers = await ask_statuses(servers, timeout_s=self._answer_timeout_s)
+        asked = await ask_each(servers, timeout_s=self._answer_timeout_s, access=self._access)
+        if self._cluster_id is None:  # later, a node that has let this client in may be restarting
+            check_admitted(asked)
+        answers = statuses_in(asked)
         self._cluster_id = common_cluster(answers[: len(self._given)]) or self._cluster_id
         routes = [_Route(server) for server in servers]
         if leader_among(only_cluster(self._cluster_id, answers)) is None:
@@ -127,7 +137,9 @@ class LeaderClient:
         return statuses
 
     async def _status_over(self, route: _Route) -> NodeStatus | None:
-        return await ask_status(route.server, timeout_s=self._answer_timeout_s, member=route.member)
+        return await ask_status(
+            route.server, timeout_s=self._answer_timeout_s, access=self._access, member=route.member
+        )
 
     async def order(
         self,
@@ -183,10 +195,21 @@ class LeaderClient:
         encoded = [str(word).encode() for word in words]
         command = command_to_member(member, name, *encoded)
         try:
-            reply = await ask(server, *command, timeout_s=self._answer_timeout_s)
+            reply = await ask(
+                server, *command, timeout_s=self._answer_timeout_s, access=self._access
+            )
+        except AccessRefusedError as error:
+            if self._may_have_ordered:
+                raise CommandFailure(
+                    f"{error}; an earlier attempt may take effect: see `quorate member list`",
+                    ExitStatus.OUTCOME_UNKNOWN,
+                ) from error
+            raise CommandFailure(with_advice(error), ExitStatus.NOT_EXECUTED) from error
         except NoAnswerError:
+            self._may_have_ordered = True
             return False
         if not isinstance(reply, ErrorReply):
+            self._may_have_ordered = True
             return True
         if reply.code not in _TEMPORARY_CODES:
             raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)

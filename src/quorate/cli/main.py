@@ -25,6 +25,7 @@ _COMMANDS = {
     "status": "quorate.cli.status",
     "explain": "quorate.cli.explain",
     "member": "quorate.cli.member",
+    "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",
     "put": "quorate.cli.operations",

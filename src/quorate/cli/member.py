@@ -10,12 +10,14 @@ import click
 import msgspec
 
 from quorate.clerk.addresses import check_advertised_address, clean_address
+from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.leader_client import LeaderClient, member_of
-from quorate.cli.parameters import NodeNumber, Seconds, servers_option, show_help_without_command
+from quorate.cli.parameters import NodeNumber, Seconds, show_help_without_command
 from quorate.node.status import MemberStatus, NodeStatus
-from quorate.runtime.ask import NoAnswerError
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError
 
 _START_EMPTY = "start it with `--join` and an empty data directory"
 _RESTART_GRACE_S = 3.0
@@ -34,7 +36,7 @@ def _with_options(command: _Command) -> _Command:
         show_default=True,
         help="Seconds to wait for the command to take effect.",
     )
-    return servers_option(timeout_option(command))
+    return cluster_options(timeout_option(command))
 
 
 def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
@@ -42,9 +44,11 @@ def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
 
     @_with_options
     @functools.wraps(work)
-    def command(*, servers: tuple[str, ...], timeout: float, **arguments: object) -> None:
+    def command(
+        *, servers: tuple[str, ...], access: Access, timeout: float, **arguments: object
+    ) -> None:
         async def run() -> str:
-            return await work(LeaderClient(servers, timeout_s=timeout), **arguments)
+            return await work(LeaderClient(servers, timeout_s=timeout, access=access), **arguments)
 
         try:
             text = asyncio.run(run())
@@ -85,11 +89,13 @@ def member(ctx: click.Context) -> None:
 @member.command("list")
 @_with_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
-def list_members(*, servers: tuple[str, ...], timeout: float, as_json: bool) -> None:
+def list_members(
+    *, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool
+) -> None:
     """Lists the members of the cluster."""
 
     async def run() -> NodeStatus:
-        return await LeaderClient(servers, timeout_s=timeout).status()
+        return await LeaderClient(servers, timeout_s=timeout, access=access).status()
 
     status = asyncio.run(run())
     if as_json:
@@ -381,6 +387,8 @@ async def _wait_for_node(server: str, leader: LeaderClient) -> NodeStatus:
     while True:
         try:
             return await leader.read_status_of(server)
+        except AccessRefusedError as error:
+            raise CommandFailure(with_advice(error)) from error
         except NoAnswerError as error:
             # The last attempts have little time. If they time out, that says nothing new.
             if not complaint or not isinstance(error.__cause__, TimeoutError):

@@ -12,9 +12,16 @@ from typing import Any
 import click
 
 from quorate.clerk.arguments import MAX_TTL_S
-from quorate.clerk.errors import NotExecutedError, OutcomeUnknownError, UnavailableError
+from quorate.clerk.errors import (
+    AccessError,
+    NotExecutedError,
+    OutcomeUnknownError,
+    UnavailableError,
+)
+from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import Seconds, WholeNumber, servers_option
+from quorate.cli.parameters import Seconds, WholeNumber
+from quorate.runtime.access import Access
 from quorate.runtime.clerk import Clerk
 
 _timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
@@ -45,7 +52,7 @@ _value_argument = click.argument("value", callback=_to_bytes_or_stdin)
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @click.option(
     "--ttl",
@@ -55,60 +62,67 @@ _value_argument = click.argument("value", callback=_to_bytes_or_stdin)
 @_key_argument
 @_value_argument
 def put(
-    servers: tuple[str, ...], timeout: float, ttl: float | None, key: bytes, value: bytes
+    servers: tuple[str, ...],
+    access: Access,
+    timeout: float,
+    ttl: float | None,
+    key: bytes,
+    value: bytes,
 ) -> None:
     """Sets KEY to VALUE.
 
     If VALUE is -, it is read from standard input.
     """
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         clerk.put(key, value, ttl=ttl, timeout=timeout)
     click.echo("OK")
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @_key_argument
 @_value_argument
-def append(servers: tuple[str, ...], timeout: float, key: bytes, value: bytes) -> None:
+def append(
+    servers: tuple[str, ...], access: Access, timeout: float, key: bytes, value: bytes
+) -> None:
     """Appends VALUE to the value of KEY.
 
     The new length is printed, in bytes. A missing KEY counts as empty. If VALUE is -, it is read
     from standard input.
     """
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         length = clerk.append(key, value, timeout=timeout)
     click.echo(length)
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @_key_argument
 @click.argument("by", type=WholeNumber(), default=1)
-def incr(servers: tuple[str, ...], timeout: float, key: bytes, by: int) -> None:
+def incr(servers: tuple[str, ...], access: Access, timeout: float, key: bytes, by: int) -> None:
     """Adds BY to the integer in KEY, and prints the sum.
 
     BY is 1 by default; a negative one comes after --, as in `quorate incr -- KEY -5`. A missing KEY
     counts as 0.
     """
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         total = clerk.increment(key, by, timeout=timeout)
     click.echo(total)
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @_key_argument
-def get(servers: tuple[str, ...], timeout: float, key: bytes) -> None:
+def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Prints the value of KEY.
 
     The bytes are printed unchanged, on a terminal with a line break after them. The exit status is
     1 if KEY does not exist.
     """
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         value = clerk.get_or_none(key, timeout=timeout)
     if value is None:
         raise _missing(key)
@@ -116,26 +130,26 @@ def get(servers: tuple[str, ...], timeout: float, key: bytes) -> None:
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @_key_argument
-def delete(servers: tuple[str, ...], timeout: float, key: bytes) -> None:
+def delete(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Deletes KEY, and prints 1 if it existed, 0 if not."""
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         existed = clerk.delete(key, timeout=timeout)
     click.echo(int(existed))
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @_key_argument
-def ttl(servers: tuple[str, ...], timeout: float, key: bytes) -> None:
+def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Prints in how many seconds KEY expires, or `never`.
 
     The exit status is 1 if KEY does not exist.
     """
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         seconds = clerk.time_to_live(key, timeout=timeout)
     if seconds == 0:
         raise _missing(key)
@@ -143,20 +157,22 @@ def ttl(servers: tuple[str, ...], timeout: float, key: bytes) -> None:
 
 
 @click.command()
-@servers_option
+@cluster_options
 @_timeout_option
 @click.option(
     "--null", is_flag=True, help="End each key with a zero byte, for `xargs -0`, not a line break."
 )
 @click.argument("prefix", default="", callback=_to_bytes)
-def scan(servers: tuple[str, ...], timeout: float, *, null: bool, prefix: bytes) -> None:
+def scan(
+    servers: tuple[str, ...], access: Access, timeout: float, *, null: bool, prefix: bytes
+) -> None:
     """Prints all keys that begin with PREFIX, one on each line.
 
     The bytes are printed unchanged, so a key that contains a line break takes several lines; --null
     tells such keys apart. --timeout is for each 1,000 keys.
     """
     end = b"\0" if null else b"\n"
-    with _clerk(servers) as clerk:
+    with _clerk(servers, access) as clerk:
         for key in clerk.scan(prefix, timeout=timeout):
             click.echo(key + end, nl=False)
 
@@ -166,10 +182,12 @@ def _missing(key: bytes) -> CommandFailure:
 
 
 @contextlib.contextmanager
-def _clerk(servers: tuple[str, ...]) -> Iterator[Clerk]:
+def _clerk(servers: tuple[str, ...], access: Access) -> Iterator[Clerk]:
     """Opens a Clerk; its errors end the command with the matching exit status."""
     try:
-        with Clerk(servers) as clerk:
+        with Clerk(
+            servers, username=access.username, password=access.password, tls=access.tls
+        ) as clerk:
             yield clerk
     except OutcomeUnknownError as error:
         raise CommandFailure(
@@ -178,5 +196,9 @@ def _clerk(servers: tuple[str, ...]) -> Iterator[Clerk]:
         ) from error
     except UnavailableError as error:
         raise CommandFailure(str(error), ExitStatus.UNAVAILABLE) from error
+    except AccessError as error:
+        raise CommandFailure(
+            f"not executed: {with_advice(error)}", ExitStatus.NOT_EXECUTED
+        ) from error
     except NotExecutedError as error:
         raise CommandFailure(f"not executed: {error}", ExitStatus.NOT_EXECUTED) from error

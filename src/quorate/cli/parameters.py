@@ -8,11 +8,8 @@ from typing import Any, ClassVar
 
 import click
 
-from quorate.clerk.addresses import parse_servers
 from quorate.cli.errors import ExitStatus
 from quorate.raft.configuration import MAX_NODE_ID
-
-SERVERS_VARIABLE = "QUORATE_SERVERS"
 
 
 def show_help_without_command(ctx: click.Context) -> None:
@@ -138,27 +135,10 @@ class Directory(click.Path):
         return super().convert(value, param, ctx)
 
 
-def _parse_servers(_ctx: click.Context, _parameter: click.Parameter, text: str) -> tuple[str, ...]:
-    try:
-        return parse_servers(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
-
-
 answer_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
     "--timeout",
     type=Seconds(0.01, 3600),
     default=2.0,
     show_default=True,
     help="Seconds to wait for each node.",
-)
-
-servers_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
-    "--servers",
-    metavar="HOST:PORT,...",
-    envvar=SERVERS_VARIABLE,
-    show_envvar=True,
-    required=True,
-    callback=_parse_servers,
-    help="Client addresses of the cluster's nodes, separated by commas.",
 )

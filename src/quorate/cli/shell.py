@@ -12,15 +12,17 @@ from collections.abc import Sequence
 
 import click
 
+from quorate.clerk.errors import access_error_of
+from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import servers_option
 from quorate.cli.shell_connection import Connection
-from quorate.cli.shell_editing import enable_editing
+from quorate.cli.shell_editing import line_editor
 from quorate.cli.shell_help import Help
 from quorate.cli.shell_replies import ReceivedReply
 from quorate.cli.shell_session import NoServerError, Session, UnansweredError
 from quorate.cli.shell_text import escape, format_reply, format_text, split_words
 from quorate.kv.replies import ErrorReply
+from quorate.runtime.access import Access
 from quorate.wire.errors import ProtocolError
 
 _answers_text = re.compile(rb"INFO\b|CLIENT (INFO|LIST)\b|QUORATE\.STATUS\b", re.IGNORECASE).match
@@ -30,8 +32,8 @@ _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 
 
 @click.command()
-@servers_option
-def shell(servers: tuple[str, ...]) -> int:
+@cluster_options
+def shell(servers: tuple[str, ...], access: Access) -> int:
     """Opens a prompt for commands such as GET greeting.
 
     `help` lists the commands, Tab completes them, and Ctrl-D ends the shell. Without a terminal,
@@ -40,7 +42,7 @@ def shell(servers: tuple[str, ...]) -> int:
     """
     if sys.stdin is None:
         raise CommandFailure("there are no commands to read: standard input is closed")
-    with contextlib.closing(Session(servers)) as session:
+    with contextlib.closing(Session(servers, access)) as session:
         try:
             session.connect()
         except NoServerError as error:
@@ -74,11 +76,11 @@ class _Shell:
 
     def run_prompt(self) -> None:
         """Executes what is typed, until Ctrl-D."""
-        enable_editing(self._complete)
+        read_line = line_editor(self._complete)
         while True:
             try:
                 self._command = b""
-                self._execute(os.fsencode(input(self._prompt)))
+                self._execute(os.fsencode(read_line(self._prompt)))
             except KeyboardInterrupt:
                 print()
                 if self._command:
@@ -181,8 +183,11 @@ class _Shell:
         """Asks on a connection of its own, because this one may be in a transaction."""
         if self._help is None:
             self._session.connect()
-            with Connection(self._session.server) as connection:
-                self._help = Help(connection.call(b"COMMAND", b"DOCS"))
+            with Connection(self._session.server, self._session.access) as connection:
+                docs = connection.call(b"COMMAND", b"DOCS")
+            if access_error_of(docs) is not None:
+                raise PermissionError(str(docs))
+            self._help = Help(docs)
         return self._help
 
     def _fail(self, problem: object, status: ExitStatus = ExitStatus.FAILED) -> None:

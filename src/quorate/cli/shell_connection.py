@@ -6,7 +6,11 @@ from collections.abc import Iterator
 from typing import Self
 
 from quorate.clerk.addresses import parse_address
+from quorate.clerk.connections import LOGIN_DELAY_US
+from quorate.clerk.errors import AuthenticationError, TlsError, access_error_of
 from quorate.cli.shell_replies import ReceivedReply, read_reply
+from quorate.kv.replies import ErrorReply
+from quorate.runtime.access import Access
 from quorate.runtime.connecting import connect_blocking
 from quorate.runtime.tcp import keep_alive
 from quorate.wire.resp_client import encode_command
@@ -19,23 +23,38 @@ class Connection:
 
     Args:
         server: `HOST:PORT`.
+        access: TLS and the login.
+
+    Attributes:
+        needs_login: the server has refused the greeting, and waits for `AUTH`.
 
     Raises:
-        OSError: the server cannot be reached.
+        OSError: the server cannot be reached, or refuses this client.
         ProtocolError: another program answers there.
     """
 
-    def __init__(self, server: str) -> None:
-        self._socket = connect_blocking(parse_address(server), timeout_s=_CONNECT_TIMEOUT_S)
+    def __init__(self, server: str, access: Access) -> None:
+        address = parse_address(server)
+        self._socket = connect_blocking(address, timeout_s=_CONNECT_TIMEOUT_S)
         self._socket.settimeout(_CONNECT_TIMEOUT_S)
+        if access.tls is not None:
+            name = address.certified_name
+            self._socket = access.tls.wrap_socket(self._socket, server_hostname=name)
         self._stream = self._socket.makefile("rb")
         try:
-            self.call(b"HELLO", b"3")
+            if access.login:
+                self._socket.settimeout(_CONNECT_TIMEOUT_S + LOGIN_DELAY_US / 1_000_000)
+                self.require(*access.login)
+            greeting = self.call(b"HELLO", b"3")
         except ConnectionResetError as error:
             raise ConnectionResetError(
                 "it ended the connection. If it is a node's address for the other nodes (--peer), "
                 "give the one for clients (--client)"
             ) from error
+        if access_error_of(greeting) is TlsError:
+            self.close()
+            raise PermissionError(str(greeting))
+        self.needs_login = access_error_of(greeting) is AuthenticationError
         self._socket.settimeout(None)  # a command may wait as long as it wants
         keep_alive(self._socket)
 
@@ -49,6 +68,12 @@ class Connection:
         with self._closed_on_failure():
             self._socket.sendall(encode_command(*words))
             return read_reply(self._stream)
+
+    def require(self, *words: bytes) -> None:
+        """Does as `call`, but an error reply closes the connection and raises `PermissionError`."""
+        if isinstance(reply := self.call(*words), ErrorReply):
+            self.close()
+            raise PermissionError(str(reply))
 
     def receive(self) -> ReceivedReply:
         """Returns the next reply or message; raises the errors of `call`."""

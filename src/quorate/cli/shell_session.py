@@ -1,23 +1,26 @@
 """The cluster as `quorate shell` uses it: one connection, and another one when that is lost.
 
-The next connection gets the database that was chosen. A transaction cannot continue there: the
-commands up to `EXEC` are queued as before, and then discarded. Otherwise they would be executed one
-by one.
+The next connection gets the user and the database that were chosen. A transaction cannot continue
+there: the commands up to `EXEC` are queued as before, and then discarded. Otherwise they would be
+executed one by one.
 """
 
 from collections import deque
 from collections.abc import Iterator, Sequence
 
+from quorate.cli.cluster_options import with_advice
 from quorate.cli.shell_connection import Connection
 from quorate.cli.shell_replies import ReceivedReply
 from quorate.cli.shell_text import escape
 from quorate.kv.replies import ErrorReply, SimpleString
+from quorate.runtime.access import ANONYMOUS, Access, tls_problem
 from quorate.wire.errors import ProtocolError
 
 _MAX_ATTEMPTS = 3  # if the connection is lost each time
-_ABOUT_THE_CONNECTION = frozenset({b"MULTI", b"SELECT", b"WATCH"})
+_ABOUT_THE_CONNECTION = frozenset({b"AUTH", b"HELLO", b"MULTI", b"SELECT", b"WATCH"})
 """They change no data. Without their effect, the commands after them would do something else."""
 _ABORTED = ErrorReply("EXECABORT", "Transaction discarded because of previous errors.")
+_LOGIN_IN_TRANSACTION = ErrorReply("ERR", "the shell sends no login inside a transaction")
 
 
 class NoServerError(Exception):
@@ -41,14 +44,17 @@ class Session:
 
     Args:
         servers: `HOST:PORT` each.
+        access: TLS and the first login.
 
     Attributes:
+        access: TLS and the last login that has succeeded.
         server: the one in use; empty if none can be reached.
         database: the one that was chosen last.
         is_in_transaction: whether commands are queued for `EXEC`.
     """
 
-    def __init__(self, servers: Sequence[str]) -> None:
+    def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
+        self.access = access
         self._servers = deque(servers)
         self._connection: Connection | None = None
         self._repeatable = _ABOUT_THE_CONNECTION
@@ -66,8 +72,12 @@ class Session:
             UnansweredError: the connection was lost.
         """
         name = words[0].upper()
+        login = self._login_in(words)
+        if login is not None and self.is_in_transaction:
+            self.note_unsent()
+            return _LOGIN_IN_TRANSACTION
         for _ in range(_MAX_ATTEMPTS):
-            connection = self.connect()
+            connection = self.connect(login)  # the last password may no longer be valid
             if name == b"EXEC" and self.is_in_transaction and self._must_discard:
                 self.execute([b"DISCARD"])
                 return _ABORTED
@@ -79,8 +89,23 @@ class Session:
                     raise self.note_unanswered(name) from error
             else:
                 self._follow(name, words, reply)
+                if login is not None and not isinstance(reply, ErrorReply):
+                    self.access = login
+                    if connection.needs_login:
+                        connection.close()  # the next one is prepared as this user
                 return reply
         raise NoServerError(f"no server answers {escape(name)}: each ends the connection")
+
+    def _login_in(self, words: Sequence[bytes]) -> Access | None:
+        """Returns the access that a command asks for; None if it is no login."""
+        match [word.upper() for word in words]:
+            case [b"AUTH", _]:
+                return Access(None, words[1], self.access.tls)
+            case [b"AUTH", _, _] | [b"HELLO", _, b"SETNAME", _, b"AUTH", _, _]:
+                return Access(words[-2], words[-1], self.access.tls)
+            case [b"HELLO", _, b"AUTH", _, _, *_]:
+                return Access(words[3], words[4], self.access.tls)
+        return None
 
     def receive(self) -> ReceivedReply:
         """Waits for a message on the connection that has just executed a command.
@@ -114,8 +139,11 @@ class Session:
             self._end_transaction()
         return UnansweredError(f"{no_reply}: {outcome}", may_be_executed=may_be_executed)
 
-    def connect(self) -> Connection:
+    def connect(self, login: Access | None = None) -> Connection:
         """Returns the connection, or a new one if the server has ended it.
+
+        Args:
+            login: replaces `access` if a new connection is made.
 
         Raises:
             NoServerError: all servers have been tried.
@@ -130,27 +158,28 @@ class Session:
         for _ in range(len(self._servers)):
             server = self._servers[0]
             try:
-                self._connection = self._prepared_connection(server)
+                self._connection = self._prepared_connection(server, login or self.access)
             except (OSError, ProtocolError) as error:
-                reason = getattr(error, "strerror", None) or str(error)
+                reason = tls_problem(error) or getattr(error, "strerror", None) or str(error)
                 failures.append(f"{server}: {reason}")
                 self._servers.rotate(-1)
             else:
                 self.server = server
+                self.access = login or self.access
                 return self._connection
         self.server = ""
-        raise NoServerError(f"no server can be reached: {'; '.join(failures)}")
+        raise NoServerError(with_advice(f"no server can be reached: {'; '.join(failures)}"))
 
-    def _prepared_connection(self, server: str) -> Connection:
+    def _prepared_connection(self, server: str, access: Access) -> Connection:
         """Connects, and restores what was chosen on the last connection."""
-        connection = Connection(server)
+        connection = Connection(server, access)
         descriptions = connection.call(b"COMMAND")
         if isinstance(descriptions, list):
             self._repeatable = _ABOUT_THE_CONNECTION.union(_names_of_reads(descriptions))
         if self.database:
-            connection.call(b"SELECT", b"%d" % self.database)
+            connection.require(b"SELECT", b"%d" % self.database)
         if self.is_in_transaction:
-            connection.call(b"MULTI")
+            connection.require(b"MULTI")
         return connection
 
     def _follow(self, name: bytes, words: Sequence[bytes], reply: ReceivedReply) -> None:
@@ -171,6 +200,7 @@ class Session:
             case b"RESET":
                 self._end_transaction()
                 self.database = 0
+                self.access = Access(tls=self.access.tls)
 
     def _end_transaction(self) -> None:
         self.is_in_transaction = self._has_watched = self._must_discard = False

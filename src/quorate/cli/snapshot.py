@@ -6,13 +6,15 @@ from collections.abc import AsyncIterator
 
 import click
 
+from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import format_bytes
-from quorate.cli.parameters import Seconds, servers_option
+from quorate.cli.parameters import Seconds
 from quorate.cli.status import format_progress
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
-from quorate.runtime.ask import NoAnswerError, ask, ask_status, read_status
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError, ask, ask_status, read_status
 
 _ANSWER_TIMEOUT_S = 2.0
 _POLL_S = 0.1
@@ -22,7 +24,7 @@ _CLEAR_LINE = "\r\x1b[K"
 
 
 @click.command()
-@servers_option
+@cluster_options
 @click.option(
     "--timeout",
     type=Seconds(0.01, 86_400),
@@ -30,35 +32,35 @@ _CLEAR_LINE = "\r\x1b[K"
     show_default=True,
     help="Seconds to wait for each node.",
 )
-def snapshot(servers: tuple[str, ...], timeout: float) -> None:
+def snapshot(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     """Has each given node take a snapshot, one after the other.
 
     The command returns when the snapshots are on disk. Nodes also take snapshots by themselves,
     whenever their logs have grown large enough.
     """
-    asyncio.run(_take_snapshots(servers, timeout))
+    asyncio.run(_take_snapshots(servers, access, timeout))
 
 
 class _SnapshotError(Exception):
     """A node has not taken a snapshot; the text says why and what to do."""
 
 
-async def _take_snapshots(servers: tuple[str, ...], timeout_s: float) -> None:
+async def _take_snapshots(servers: tuple[str, ...], access: Access, timeout_s: float) -> None:
     failures = []
     for server in servers:
         try:
-            await _take_snapshot(server, timeout_s)
+            await _take_snapshot(server, access, timeout_s)
         except _SnapshotError as error:
             failures.append(f"{server} {error}")
     if failures:
         raise CommandFailure("; ".join(failures))
 
 
-async def _take_snapshot(server: str, timeout_s: float) -> None:
+async def _take_snapshot(server: str, access: Access, timeout_s: float) -> None:
     """Has one node take a snapshot, and prints the progress on a terminal and the result."""
     is_terminal = sys.stdout.isatty()
     try:
-        async for status in _follow(server, timeout_s):
+        async for status in _follow(server, access, timeout_s):
             if is_terminal:
                 click.echo(f"{_CLEAR_LINE}node {status.id}: {_stage(status)}", nl=False)
     finally:
@@ -76,7 +78,7 @@ def _stage(status: NodeStatus) -> str:
     return f"taking {status.snapshot_taking.index}: {format_progress(status.snapshot_taking)}"
 
 
-async def _follow(server: str, timeout_s: float) -> AsyncIterator[NodeStatus]:
+async def _follow(server: str, access: Access, timeout_s: float) -> AsyncIterator[NodeStatus]:
     """Asks a node for a snapshot, and yields the node's status until the snapshot is durable.
 
     Raises:
@@ -86,14 +88,16 @@ async def _follow(server: str, timeout_s: float) -> AsyncIterator[NodeStatus]:
     deadline = loop.time() + timeout_s
     answer_timeout_s = min(timeout_s, _ANSWER_TIMEOUT_S)
     try:
-        before = await read_status(server, timeout_s=answer_timeout_s)
+        before = await read_status(server, timeout_s=answer_timeout_s, access=access)
+    except AccessRefusedError as error:
+        raise _SnapshotError(with_advice(error).removeprefix(f"{server} ")) from error
     except NoAnswerError as error:
         reason = str(error).removeprefix(f"{server} ")
         raise _SnapshotError(f"{reason}: start it, or remove it from --servers") from error
-    await _request(server, answer_timeout_s)
+    await _request(server, access, answer_timeout_s)
     silent = 0
     while True:
-        status = await ask_status(server, timeout_s=answer_timeout_s)
+        status = await ask_status(server, timeout_s=answer_timeout_s, access=access)
         if status is not None:
             silent = 0
             _check(status, before)
@@ -112,9 +116,11 @@ async def _follow(server: str, timeout_s: float) -> AsyncIterator[NodeStatus]:
         await asyncio.sleep(_POLL_S)
 
 
-async def _request(server: str, timeout_s: float) -> None:
+async def _request(server: str, access: Access, timeout_s: float) -> None:
     try:
-        reply = await ask(server, b"QUORATE.SNAPSHOT", timeout_s=timeout_s)
+        reply = await ask(server, b"QUORATE.SNAPSHOT", timeout_s=timeout_s, access=access)
+    except AccessRefusedError as error:
+        raise _SnapshotError(with_advice(error).removeprefix(f"{server} ")) from error
     except NoAnswerError as error:
         raise _SnapshotError("stopped answering") from error
     if isinstance(reply, ErrorReply):

@@ -8,6 +8,7 @@ from typing import IO
 import click
 import msgspec
 
+from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import (
     Row,
@@ -17,10 +18,11 @@ from quorate.cli.formatting import (
     print_plain_table,
     print_rich_table,
 )
-from quorate.cli.parameters import answer_timeout_option, servers_option
-from quorate.cli.survey import ask_through
+from quorate.cli.parameters import answer_timeout_option
+from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
 from quorate.node.status import NodeStatus, SnapshotProgress
-from quorate.runtime.ask import ask_statuses
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,16 +79,16 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @click.command()
-@servers_option
+@cluster_options
 @answer_timeout_option
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
-def status(*, servers: tuple[str, ...], timeout: float, as_json: bool) -> None:
+def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool) -> None:
     """Shows the state of each given node.
 
     That is its role, its term, how far its log is committed and applied, and its snapshots. The
     exit status is 1 if no node answers.
     """
-    reports = asyncio.run(_reports(servers, timeout))
+    reports = asyncio.run(_reports(servers, access, timeout))
     if as_json:
         click.echo(msgspec.json.format(msgspec.json.encode(reports)))
     else:
@@ -99,14 +101,21 @@ def status(*, servers: tuple[str, ...], timeout: float, as_json: bool) -> None:
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
 
-async def _reports(servers: Sequence[str], timeout_s: float) -> list[NodeReport]:
+async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> list[NodeReport]:
     """Asks each of these servers; those that do not answer are asked through the others."""
-    statuses = await ask_statuses(servers, timeout_s=timeout_s)
+    answers = await ask_each(servers, timeout_s=timeout_s, access=access)
+    check_admitted(answers)
+    for answer in answers:
+        if isinstance(answer, AccessRefusedError | UncheckedLoginError):
+            click.echo(f"quorate: warning: {answer}", err=True)
+    statuses = statuses_in(answers)
     by_server = dict(zip(servers, statuses, strict=True))
     reachable = [server for server, found in by_server.items() if found is not None]
     members = [member for found in statuses if found is not None for member in found.members]
     unreachable = {m.id for m in members if m.client_address in by_server.keys() - {*reachable}}
-    forwarded = await ask_through(reachable, sorted(unreachable), timeout_s=timeout_s)
+    forwarded = await ask_through(
+        reachable, sorted(unreachable), timeout_s=timeout_s, access=access
+    )
     by_address = {found.client_address: found for found in forwarded}
     return [
         _report(server, found or by_address.get(server), reachable=found is not None)

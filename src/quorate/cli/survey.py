@@ -4,9 +4,11 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure
 from quorate.node.status import MemberStatus, NodeStatus
-from quorate.runtime.ask import NoAnswerError, ask_status, read_status
+from quorate.runtime.access import Access
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError, ask_status, read_status
 
 
 class Survey(NamedTuple):
@@ -21,7 +23,7 @@ class Survey(NamedTuple):
     troubles: dict[str, str]
 
 
-async def survey(servers: Sequence[str], *, timeout_s: float) -> Survey:
+async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) -> Survey:
     """Asks the given nodes and all members that they know.
 
     Statuses are told apart by data id, not by node number: a member that has lost its data, or was
@@ -30,6 +32,7 @@ async def survey(servers: Sequence[str], *, timeout_s: float) -> Survey:
     Args:
         servers: client addresses.
         timeout_s: how long to wait for each answer.
+        access: TLS and the login.
     """
     found: dict[str, NodeStatus] = {}
     reachable: list[str] = []
@@ -39,17 +42,21 @@ async def survey(servers: Sequence[str], *, timeout_s: float) -> Survey:
     cluster_id: str | None = None
     while to_ask:
         in_order = sorted(to_ask)
-        answers = await asyncio.gather(*(_answer(server, timeout_s) for server in in_order))
-        cluster_id = cluster_id or common_cluster([a for a in answers if isinstance(a, NodeStatus)])
+        answers = await ask_each(in_order, timeout_s=timeout_s, access=access)
+        if not found:
+            check_admitted(answers)
+        cluster_id = cluster_id or common_cluster(statuses_in(answers))
         for server, answer in zip(in_order, answers, strict=True):
-            if isinstance(answer, str):
-                troubles[server] = answer
+            if isinstance(answer, NoAnswerError):
+                troubles[server] = str(answer)
             elif answer.cluster_id == cluster_id:
                 reachable.append(server)
                 found[answer.data_id] = answer
         asked |= to_ask
         unreachable = {m.id for m in _missing(found) if m.client_address in troubles}
-        forwarded = await ask_through(reachable, sorted(unreachable), timeout_s=timeout_s)
+        forwarded = await ask_through(
+            reachable, sorted(unreachable), timeout_s=timeout_s, access=access
+        )
         found |= {status.data_id: status for status in only_cluster(cluster_id, forwarded)}
         to_ask = {member.client_address for member in _missing(found)} - asked
     return Survey(sorted(found.values(), key=lambda status: (status.id, status.data_id)), troubles)
@@ -62,12 +69,12 @@ def _missing(found: Mapping[str, NodeStatus]) -> list[MemberStatus]:
 
 
 async def ask_through(
-    servers: Sequence[str], members: Sequence[int], *, timeout_s: float
+    servers: Sequence[str], members: Sequence[int], *, timeout_s: float, access: Access
 ) -> list[NodeStatus]:
     """Has each of the servers ask each of the members for its status; returns the answers."""
     statuses = await asyncio.gather(
         *(
-            ask_status(server, timeout_s=timeout_s, member=member)
+            ask_status(server, timeout_s=timeout_s, member=member, access=access)
             for member in members
             for server in servers
         )
@@ -75,12 +82,30 @@ async def ask_through(
     return [status for status in statuses if status is not None]
 
 
-async def _answer(server: str, timeout_s: float) -> NodeStatus | str:
-    """Returns a node's status, or why there is no answer."""
-    try:
-        return await read_status(server, timeout_s=timeout_s)
-    except NoAnswerError as error:
-        return str(error)
+Answer = NodeStatus | NoAnswerError
+
+
+async def ask_each(servers: Sequence[str], *, timeout_s: float, access: Access) -> list[Answer]:
+    """Returns the status of each server, or why there is none."""
+
+    async def answer(server: str) -> Answer:
+        try:
+            return await read_status(server, timeout_s=timeout_s, access=access)
+        except NoAnswerError as error:
+            return error
+
+    return await asyncio.gather(*map(answer, servers))
+
+
+def statuses_in(answers: Sequence[Answer]) -> list[NodeStatus | None]:
+    return [answer if isinstance(answer, NodeStatus) else None for answer in answers]
+
+
+def check_admitted(answers: Sequence[Answer]) -> None:
+    """Raises `CommandFailure` if a server refuses this client, and none lets it in."""
+    refusals = [answer for answer in answers if isinstance(answer, AccessRefusedError)]
+    if refusals and not any(statuses_in(answers)):
+        raise CommandFailure(with_advice(refusals[0]))
 
 
 def common_cluster(given: Sequence[NodeStatus | None]) -> str | None:

@@ -5,7 +5,9 @@ import ssl
 from pathlib import Path
 from typing import NoReturn
 
+from quorate.clerk.urls import Urls
 from quorate.runtime.system_errors import cause_of
+from quorate.runtime.text_files import TextError, read_text
 
 FilePath = str | os.PathLike[str]
 
@@ -56,8 +58,62 @@ def _as_bytes(name: str, text: object) -> bytes | None:
 ANONYMOUS = Access()
 
 
+def access_to(
+    urls: Urls,
+    username: str | bytes | None,
+    password: str | bytes | None,
+    tls: ssl.SSLContext | bool | None,  # noqa: FBT001 - as the Clerks take it
+    files: tuple[FilePath | None, ...] = (),
+) -> Access:
+    """Combines the arguments of a Clerk with what its addresses hold; the arguments win.
+
+    `files` are the arguments of `client_context`.
+
+    Raises:
+        ValueError: they contradict each other, or a file cannot be used.
+        TypeError: one of them has a wrong type.
+    """
+    has_files = any(path is not None for path in files)
+    context = None
+    if not isinstance(tls, ssl.SSLContext | bool | None):
+        raise TypeError(f"tls is True or an ssl.SSLContext, not {type(tls).__name__}; see ca=")
+    if isinstance(tls, ssl.SSLContext):
+        if has_files or tls.protocol is ssl.PROTOCOL_TLS_SERVER:
+            raise ValueError("give either a client's context as tls, or the files ca, cert and key")
+        context = tls
+    elif tls or has_files or urls.has_tls:
+        if tls is False:
+            raise ValueError("tls=False contradicts rediss://, ca, cert and key")
+        context = client_context(*files)
+    return Access(
+        urls.username if username is None else username,
+        urls.password if password is None else password,
+        context,
+    )
+
+
+def read_password(path: Path) -> bytes:
+    """Returns the one line of a file.
+
+    Raises:
+        ValueError: it cannot be read, or holds something else; the text says which.
+    """
+    try:
+        password = read_text(path).rstrip("\n")
+    except OSError as error:
+        raise ValueError(f"cannot read the password file {path}: {cause_of(error)}") from None
+    except TextError:
+        raise ValueError(f"the password file {path} is no text: save it as UTF-8") from None
+    if not password or "\n" in password:
+        raise ValueError(f"the password file {path} has to hold one line, the password")
+    return password.encode()
+
+
 def client_context(
-    ca: FilePath | None = None, cert: FilePath | None = None, key: FilePath | None = None
+    ca: FilePath | None = None,
+    cert: FilePath | None = None,
+    key: FilePath | None = None,
+    crl: FilePath | None = None,
 ) -> ssl.SSLContext:
     """Returns a context that checks the certificates of servers, and their names.
 
@@ -65,13 +121,14 @@ def client_context(
         ca: the certificates of the trusted authorities; by default those of the system.
         cert: the client's own certificate, for servers that ask for one.
         key: its private key, unless that is in the same file.
+        crl: a list of revoked certificates from each of the authorities.
 
     Raises:
         ValueError: a file cannot be used; the text says why.
     """
     if key is not None and cert is None:
         raise ValueError(f"the key {key} needs its certificate too")
-    for path in (ca, cert, key):
+    for path in (ca, cert, key, crl):
         if path is not None:
             try:
                 Path(path).open("rb").close()
@@ -81,6 +138,12 @@ def client_context(
         context = ssl.create_default_context(cafile=ca)
     except ssl.SSLError:
         raise ValueError(f"{ca} holds no certificate of an authority in PEM format") from None
+    if crl is not None:
+        try:
+            context.load_verify_locations(crl)
+        except ssl.SSLError:
+            raise ValueError(f"{crl} holds no list of revoked certificates in PEM format") from None
+        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
     if cert is not None:
         _load_own_certificate(context, cert, key or cert)
     return context

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.clerk.addresses import parse_address
-from quorate.clerk.errors import refuses_access
+from quorate.clerk.errors import access_error_of
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import ANONYMOUS, Access, tls_problem
@@ -18,6 +18,7 @@ from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
 _READ_BYTES = 64 * 1024
+_AT_LOGIN = " at the login, which is slow after wrong passwords"
 _NO_NODE = "is no node of Quorate: something else answers there"
 
 _decode_status = msgspec.json.Decoder(NodeStatus).decode
@@ -29,6 +30,10 @@ class NoAnswerError(Exception):
 
 class AccessRefusedError(NoAnswerError):
     """The server refuses the login or the permission, or TLS with it cannot work."""
+
+
+class UncheckedLoginError(NoAnswerError):
+    """The server runs, but cannot check the login now."""
 
 
 async def ask(
@@ -48,35 +53,43 @@ async def ask(
     """
     deadline = asyncio.get_running_loop().time() + timeout_s
     address = parse_address(server)
+    stage = ""
     try:
         connected = await connect(address, timeout_s=timeout_s)
+        stage = " in the TLS handshake" if access.tls else ""
         async with asyncio.timeout_at(deadline):
             reader, writer = await asyncio.open_connection(
-                sock=connected, ssl=access.tls, server_hostname=address.host if access.tls else None
+                sock=connected,
+                ssl=access.tls,
+                server_hostname=address.certified_name if access.tls else None,
             )
             try:
                 if access.login:  # alone: after a refusal, the command would run as `default`
+                    stage = _AT_LOGIN
                     writer.write(encode_command(*access.login))
                     reply = _unless_refused(server, await _first_reply(reader))
                     if isinstance(reply, ErrorReply):
-                        raise NoAnswerError(f"{server} did not check the login: {reply}")
+                        raise UncheckedLoginError(f"{server} did not check the login: {reply}")
+                stage = ""
                 writer.write(encode_command(*arguments))
                 return _unless_refused(server, await _first_reply(reader))
             finally:
                 writer.transport.abort()
     except TimeoutError as error:
-        raise NoAnswerError(f"{server} did not answer within {round(timeout_s, 1):g} s") from error
+        failure = UncheckedLoginError if stage == _AT_LOGIN else NoAnswerError
+        raise failure(f"{server} did not answer within {round(timeout_s, 1):g} s{stage}") from error
     except OSError as error:
         if problem := tls_problem(error):
-            raise AccessRefusedError(f"no TLS with {server}: {problem}") from error
-        raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
+            raise AccessRefusedError(f"{server} cannot be used with TLS: {problem}") from error
+        reason = error.strerror or str(error) or f"it closed the connection{stage}"
+        raise NoAnswerError(f"{server} did not answer: {reason}") from error
     except ProtocolError as error:
         raise NoAnswerError(f"{server} {_NO_NODE}") from error
 
 
 def _unless_refused(server: str, reply: ReceivedReply) -> ReceivedReply:
-    if isinstance(reply, ErrorReply) and refuses_access(reply):
-        raise AccessRefusedError(f"{server} refuses: {reply}")
+    if access_error_of(reply) is not None:
+        raise AccessRefusedError(f"{server} refuses: {reply!s}")
     return reply
 
 

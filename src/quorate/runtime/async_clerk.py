@@ -9,11 +9,12 @@ core when it is due, and returns each outcome to its caller.
 
 import asyncio
 import random
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, Self, TypeVar, cast
 
 from quorate.clerk import operations
-from quorate.clerk.addresses import parse_address, parse_servers
+from quorate.clerk.addresses import parse_address
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.deadlines import deadline_after, seconds_until
 from quorate.clerk.errors import ClerkError
@@ -21,11 +22,14 @@ from quorate.clerk.operations import Operation, ScanStep
 from quorate.clerk.ready import Connect
 from quorate.clerk.requests import Ticket
 from quorate.clerk.settings import ClerkSettings
+from quorate.clerk.urls import parse_urls
+from quorate.runtime.access import FilePath, access_to, tls_problem
+from quorate.runtime.clerk_stream import Stream, stream_to
 from quorate.runtime.connecting import connect
 from quorate.runtime.tcp import SentBytes, drop_unacknowledged, keep_alive
 from quorate.runtime.transactions import AsyncTransaction, run_async_transaction
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReplyParser, encode_commands
+from quorate.wire.resp_client import ReceivedReply, encode_commands
 
 Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
@@ -45,7 +49,7 @@ class AsyncClerk:
 
         NotExecutedError: the operation was not executed and never will be. Its subclass
             `CommandError` means that the servers refuse the command, because its value is too large
-            for example.
+            for example. `AccessError` means that TLS, the login or a permission has failed.
         OutcomeUnknownError: the write was executed once or not at all. Reads never raise this.
         TypeError: a key or value is neither bytes nor str.
         ValueError: the timeout is negative or not a number, or a `ttl` is not positive.
@@ -57,19 +61,38 @@ class AsyncClerk:
     Args:
         servers: addresses of servers of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
             strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
-            them.
+            them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login.
+        username: the user to log in as; `default` if there is only a password.
+        password: of that user.
+        tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
+        ca: a file with the authorities to trust; by default those of the system.
+        cert: a file with the Clerk's own certificate, for servers that ask for one.
+        key: a file with its private key.
         settings: limits and timeouts.
 
     Raises:
-        ValueError: an address is not of the form `HOST:PORT`.
+        ValueError: an address is not of the form `HOST:PORT`, or a file cannot be used.
     """
 
     def __init__(
-        self, servers: str | Iterable[str], *, settings: ClerkSettings | None = None
+        self,
+        servers: str | Iterable[str],
+        *,
+        username: str | bytes | None = None,
+        password: str | bytes | None = None,
+        tls: ssl.SSLContext | bool | None = None,
+        ca: FilePath | None = None,
+        cert: FilePath | None = None,
+        key: FilePath | None = None,
+        settings: ClerkSettings | None = None,
     ) -> None:
+        urls = parse_urls(servers)
+        access = access_to(urls, username, password, tls, (ca, cert, key))
         settings = settings or ClerkSettings()
-        core = ClerkCore(parse_servers(servers), random.Random(), settings)
-        self._driver = _Driver(core, connect_timeout_s=settings.connect_timeout_us / 1_000_000)
+        core = ClerkCore(urls.servers, random.Random(), settings, access.login)
+        self._driver = _Driver(
+            core, access.tls, connect_timeout_s=settings.connect_timeout_us / 1_000_000
+        )
 
     async def put(
         self,
@@ -202,7 +225,10 @@ class AsyncClerk:
 class _Driver:
     """Does the I/O for the core, in one event loop."""
 
-    def __init__(self, core: ClerkCore, *, connect_timeout_s: float) -> None:
+    def __init__(
+        self, core: ClerkCore, tls: ssl.SSLContext | None, *, connect_timeout_s: float
+    ) -> None:
+        self._tls = tls
         self._core = core
         self._connect_timeout_s = connect_timeout_s
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -260,10 +286,13 @@ class _Driver:
         connection.has_sent_more()  # resets it, since progress is reported here in any case
         self._core.progressed(connection.number, now)
         try:
-            for reply in connection.parser.receive(data):
+            for reply in connection.receive(data):
                 self._core.received(connection.number, reply, now)
-        except ProtocolError:
-            self._core.connection_lost(connection.number, now)
+        except (ProtocolError, ssl.SSLError) as error:
+            problem = tls_problem(error)
+            self._core.connection_lost(
+                connection.number, now, problem, is_tls_problem=bool(problem)
+            )
         self._turn(loop)
 
     def lost(self, number: int, reason: str = "") -> None:
@@ -326,7 +355,10 @@ class _Driver:
         address = parse_address(to.server)
         try:
             connected = await connect(address, timeout_s=self._connect_timeout_s)
-            await loop.create_connection(lambda: _Connection(self, to.number), sock=connected)
+            stream = stream_to(to.server, self._tls)
+            await loop.create_connection(
+                lambda: _Connection(self, to.number, stream), sock=connected
+            )
         except OSError as error:
             self.lost(to.number, error.strerror or str(error))
 
@@ -350,9 +382,9 @@ class _Driver:
 class _Connection(asyncio.Protocol):
     """One connection to a server; the core identifies it by its number."""
 
-    def __init__(self, driver: _Driver, number: int) -> None:
+    def __init__(self, driver: _Driver, number: int, stream: Stream) -> None:
         self.number = number
-        self.parser = ReplyParser()
+        self._stream = stream
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._driver = driver
         self._transport: asyncio.Transport | None = None
@@ -373,7 +405,20 @@ class _Connection(asyncio.Protocol):
         self.closed.set_result(None)
         self._driver.lost(self.number)
 
-    def send(self, data: bytes) -> None:
+    def receive(self, data: bytes) -> list[ReceivedReply]:
+        """Returns the replies that these bytes complete; raises the errors of the stream."""
+        replies, answer = self._stream.receive(data)
+        if answer:
+            self._write(answer)
+        return replies
+
+    def send(self, requests: bytes) -> None:
+        try:
+            self._write(self._stream.send(requests))
+        except ssl.SSLError:
+            self.abort()
+
+    def _write(self, data: bytes) -> None:
         assert self._transport is not None
         assert self._sent is not None
         self._transport.write(data)

@@ -3,6 +3,7 @@
     ca.crt, ca.key              the authority
     node-ID.crt, node-ID.key    a node
     client.crt, client.key      a client
+    admin-password              the first password of the administrator
     ca.crl                      the revoked certificates, once there are any
     issued/SERIAL.crt           a copy of each certificate, to revoke renewed ones too
 
@@ -13,6 +14,7 @@ of Python 3.13 do.
 
 import ipaddress
 import os
+import secrets
 import tempfile
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
@@ -85,13 +87,13 @@ class Authority:
         # An old and a new authority are trusted together during a change, so their names differ.
         name = _name(f"authority {identifier.digest.hex()[:12]}")
         certificate = (
-            _builder(name, key, days, now)
+            _builder(name, key.public_key(), days, now)
             .issuer_name(name)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_key_usage(is_authority=True), critical=True)
             .sign(key, hashes.SHA256())
         )
-        write_secret(directory / "ca.key", _encode_key(key))
+        _write(directory / "ca.key", _encode_key(key), is_secret=True)
         _write(directory / "ca.crt", certificate.public_bytes(_PEM))
         return cls(directory)
 
@@ -119,22 +121,28 @@ class Authority:
     ) -> Issued:
         """Makes NAME.crt. Without hosts and URIs it is for a client, and proves no node."""
         names = [*map(x509.UniformResourceIdentifier, uris), *dict.fromkeys(map(_host, hosts))]
-        return self._sign(name, names, days, now)
+        key = self.directory / f"{name}.key"
+        if not key.exists():
+            _write(key, _encode_key(ec.generate_private_key(ec.SECP256R1())), is_secret=True)
+        return self._sign(name, _read(key, _parse_key).public_key(), names, days, now)
 
     def renew(self, name: str, *, days: float = CERTIFICATE_DAYS) -> Issued:
         """Replaces NAME.crt by a certificate with the same content and a new validity."""
+        certificate = self._read_issued(self.directory / f"{name}.crt")
         names = [
             alternative
-            for extension in self._read_issued(self.directory / f"{name}.crt").extensions
+            for extension in certificate.extensions
             if isinstance(extension.value, x509.SubjectAlternativeName)
             for alternative in extension.value
         ]
-        return self._sign(name, names, days, None)
+        key = certificate.public_key()  # the private one may have been moved to its machine
+        assert isinstance(key, ec.EllipticCurvePublicKey), "this authority has made it"
+        return self._sign(name, key, names, days, None)
 
     def revoke(self, name: str) -> Path:
         """Revokes all certificates that were made under this name; returns the file of the list.
 
-        Deletes the key, so that the next certificate of this name gets a new one.
+        Deletes its files, so that the next certificate of this name gets a new key.
         """
         copies = (self.directory / "issued").glob("*.crt")
         issued = [_read(path, x509.load_pem_x509_certificate) for path in copies]
@@ -160,7 +168,19 @@ class Authority:
             entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(date)
             builder = builder.add_revoked_certificate(entry.build())
         _write(path, builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM))
-        (self.directory / f"{name}.key").unlink(missing_ok=True)
+        for suffix in ("key", "crt"):
+            (self.directory / f"{name}.{suffix}").unlink(missing_ok=True)
+        return path
+
+    def names(self) -> list[str]:
+        """Lists the certificates of nodes and clients in the folder."""
+        return sorted(path.stem for path in self.directory.glob("*.crt") if path != self.ca)
+
+    def ensure_admin_password(self) -> Path:
+        """Returns the file of the administrator's password; makes one if there is none."""
+        path = self.directory / "admin-password"
+        if not path.exists():
+            _write(path, f"{secrets.token_hex(32)}\n".encode(), is_secret=True)
         return path
 
     def _read_issued(self, path: Path) -> x509.Certificate:
@@ -172,15 +192,18 @@ class Authority:
         return certificate
 
     def _sign(
-        self, name: str, names: list[x509.GeneralName], days: float, now: datetime | None
+        self,
+        name: str,
+        key: ec.EllipticCurvePublicKey,
+        names: list[x509.GeneralName],
+        days: float,
+        now: datetime | None,
     ) -> Issued:
         if name.lower() == "ca":
             raise AuthorityError("`ca` is the authority itself, which is never overwritten")
         path, key_path = self.directory / f"{name}.crt", self.directory / f"{name}.key"
-        if not key_path.exists():
-            write_secret(key_path, _encode_key(ec.generate_private_key(ec.SECP256R1())))
         builder = (
-            _builder(_name(name), _read(key_path, _parse_key), days, now)
+            _builder(_name(name), key, days, now)
             .issuer_name(self._certificate.subject)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(is_authority=False), critical=True)
@@ -202,17 +225,17 @@ class Authority:
 
 
 def _builder(
-    subject: x509.Name, key: ec.EllipticCurvePrivateKey, days: float, now: datetime | None
+    subject: x509.Name, key: ec.EllipticCurvePublicKey, days: float, now: datetime | None
 ) -> x509.CertificateBuilder:
     now = now or datetime.now(UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .public_key(key.public_key())
+        .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - _CLOCK_SKEW)
         .not_valid_after(now + timedelta(days=days))
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
@@ -263,13 +286,8 @@ def _read(path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
         raise AuthorityError(f"{path} is damaged, or `quorate cert` has not made it") from None
 
 
-def write_secret(path: Path, content: bytes) -> None:
-    """Makes a file that only its owner can read. Raises `AuthorityError` if it exists."""
-    _write(path, content, is_secret=True)
-
-
 def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
-    """Writes a file whole or not at all."""
+    """Writes a file whole or not at all. A secret is for its owner only, and never replaced."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".")  # with mode 0600

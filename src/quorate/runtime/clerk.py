@@ -10,13 +10,14 @@ import os
 import random
 import select
 import socket
+import ssl
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, Self, TypeVar
 
 from quorate.clerk import operations
-from quorate.clerk.addresses import Address, parse_address, parse_servers
+from quorate.clerk.addresses import Address, parse_address
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.deadlines import deadline_after, seconds_until
 from quorate.clerk.errors import ClerkError, NotExecutedError
@@ -24,11 +25,14 @@ from quorate.clerk.operations import Operation, ScanStep
 from quorate.clerk.ready import CallOutcome, ClerkReady, Connect
 from quorate.clerk.requests import Ticket
 from quorate.clerk.settings import ClerkSettings
+from quorate.clerk.urls import parse_urls
+from quorate.runtime.access import Access, FilePath, access_to, tls_problem
+from quorate.runtime.clerk_stream import Stream, stream_to
 from quorate.runtime.connecting import connect_blocking
 from quorate.runtime.tcp import SentBytes, drop_unacknowledged, keep_alive
 from quorate.runtime.transactions import Transaction, run_transaction
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
+from quorate.wire.resp_client import ReceivedReply, encode_commands
 
 Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
@@ -50,7 +54,7 @@ class Clerk:
 
         NotExecutedError: the operation was not executed and never will be. Its subclass
             `CommandError` means that the servers refuse the command, because its value is too large
-            for example.
+            for example. `AccessError` means that TLS, the login or a permission has failed.
         OutcomeUnknownError: the write was executed once or not at all. Reads never raise this.
         TypeError: a key or value is neither bytes nor str.
         ValueError: the timeout is negative or not a number, or a `ttl` is not positive.
@@ -63,17 +67,34 @@ class Clerk:
     Args:
         servers: addresses of servers of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
             strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
-            them.
+            them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login.
+        username: the user to log in as; `default` if there is only a password.
+        password: of that user.
+        tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
+        ca: a file with the authorities to trust; by default those of the system.
+        cert: a file with the Clerk's own certificate, for servers that ask for one.
+        key: a file with its private key.
         settings: limits and timeouts.
 
     Raises:
-        ValueError: an address is not of the form `HOST:PORT`.
+        ValueError: an address is not of the form `HOST:PORT`, or a file cannot be used.
     """
 
     def __init__(
-        self, servers: str | Iterable[str], *, settings: ClerkSettings | None = None
+        self,
+        servers: str | Iterable[str],
+        *,
+        username: str | bytes | None = None,
+        password: str | bytes | None = None,
+        tls: ssl.SSLContext | bool | None = None,
+        ca: FilePath | None = None,
+        cert: FilePath | None = None,
+        key: FilePath | None = None,
+        settings: ClerkSettings | None = None,
     ) -> None:
-        self._driver = _Driver(parse_servers(servers), settings or ClerkSettings())
+        urls = parse_urls(servers)
+        access = access_to(urls, username, password, tls, (ca, cert, key))
+        self._driver = _Driver(urls.servers, access, settings or ClerkSettings())
 
     def put(
         self,
@@ -188,14 +209,15 @@ class Clerk:
 class _Driver:
     """Does the I/O for the core, one call at a time."""
 
-    def __init__(self, servers: tuple[str, ...], settings: ClerkSettings) -> None:
+    def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
+        self._login = access.login
         self._servers = servers
         self._settings = settings
         self._lock = threading.RLock()
         self._process = os.getpid()
         self._is_closed = False
-        self._core = ClerkCore(servers, random.Random(), settings)
-        self._connections = _Connections(settings.connect_timeout_us / 1_000_000)
+        self._core = ClerkCore(servers, random.Random(), settings, self._login)
+        self._connections = _Connections(settings.connect_timeout_us / 1_000_000, access.tls)
         self._ticket: Ticket | None = None
         # Ctrl-C can interrupt any step. If it interrupts a call, received replies may not have
         # reached the core. If it interrupts the core itself, the core's state may be inconsistent.
@@ -278,7 +300,7 @@ class _Driver:
         """
         self._connections.close()
         if self._is_core_running:
-            self._core = ClerkCore(self._servers, random.Random(), self._settings)
+            self._core = ClerkCore(self._servers, random.Random(), self._settings, self._login)
             self._is_core_running = False
             return
         self._is_core_running = True
@@ -296,8 +318,10 @@ class _Driver:
                     self._core.progressed(number, _now())
                 case _Received(number, reply):
                     self._core.received(number, reply, _now())
-                case _Lost(number, reason):
-                    self._core.connection_lost(number, _now(), reason)
+                case _Lost(number, reason, is_tls_problem):
+                    self._core.connection_lost(
+                        number, _now(), reason, is_tls_problem=is_tls_problem
+                    )
 
 
 class _Connected(NamedTuple):
@@ -320,6 +344,7 @@ class _Lost(NamedTuple):
 
     number: int
     reason: str = ""
+    is_tls_problem: bool = False
 
 
 _Event = _Connected | _Progressed | _Received | _Lost
@@ -331,7 +356,8 @@ class _Connections:
     Only `wait` blocks.
     """
 
-    def __init__(self, connect_timeout: float) -> None:
+    def __init__(self, connect_timeout: float, tls: ssl.SSLContext | None) -> None:
+        self._tls = tls
         self._connect_timeout = connect_timeout
         self._attempts: dict[int, _Attempt] = {}
         self._failed_to_start: list[_Lost] = []
@@ -376,14 +402,16 @@ class _Connections:
                 events.append(_Progressed(number))
             events += [_Received(number, reply) for reply in replies]
             if connection.is_lost:
-                events.append(_Lost(number))
+                problem = connection.tls_problem
+                events.append(_Lost(number, problem, is_tls_problem=bool(problem)))
         for number, attempt in list(self._attempts.items()):
             if attempt.has_ended:
                 connected = attempt.take_socket()
                 if connected is None:
                     events.append(_Lost(number, attempt.failure))
                 else:
-                    self._connections[number] = _Connection(connected)
+                    stream = stream_to(attempt.server, self._tls)
+                    self._connections[number] = _Connection(connected, stream)
                     events.append(_Connected(number))
                 del self._attempts[number]
         return events
@@ -404,6 +432,7 @@ class _Attempt:
     """A connection that is being made in a thread of its own."""
 
     def __init__(self, connect: Connect, timeout: float) -> None:
+        self.server = connect.server
         self.has_ended = False
         self.failure = ""
         self._socket: socket.socket | None = None
@@ -449,8 +478,9 @@ class _Attempt:
 class _Connection:
     """A connection to a server. No method blocks."""
 
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, stream: Stream) -> None:
         self.is_lost = False
+        self.tls_problem = ""
         self._socket = connected
         self._socket.setblocking(False)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -458,7 +488,7 @@ class _Connection:
         self._outgoing = bytearray()
         self._sent = SentBytes(connected)
         self._has_received = False
-        self._parser = ReplyParser()
+        self._stream = stream
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -474,13 +504,15 @@ class _Connection:
         try:
             while not self.is_lost:
                 data = self._socket.recv(_RECEIVE_BYTES)
-                replies += self._parser.receive(data)
+                received, answer = self._stream.receive(data)
+                replies += received
+                self._queue(answer)
                 self.is_lost = not data
                 self._has_received = True
         except BlockingIOError:
             pass
-        except (OSError, ProtocolError):
-            self.is_lost = True
+        except (OSError, ProtocolError) as error:
+            self._fail(error)
         return replies
 
     def has_progressed(self) -> bool:
@@ -490,8 +522,18 @@ class _Connection:
 
     def add(self, requests: bytes) -> None:
         """Queues encoded requests."""
-        self._outgoing += requests
-        self._sent.add(len(requests))
+        try:
+            self._queue(self._stream.send(requests))
+        except ssl.SSLError as error:
+            self._fail(error)
+
+    def _queue(self, data: bytes) -> None:
+        self._outgoing += data
+        self._sent.add(len(data))
+
+    def _fail(self, error: Exception) -> None:
+        self.is_lost = True
+        self.tls_problem = tls_problem(error)
 
     def send(self) -> None:
         """Sends as many of the queued bytes as the socket accepts."""

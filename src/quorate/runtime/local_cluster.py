@@ -24,6 +24,7 @@ from quorate.clerk.errors import UnavailableError
 from quorate.compilation import COMPILE_VARIABLE
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import NodeId
+from quorate.runtime.access import ANONYMOUS, Access, client_context, read_password
 from quorate.runtime.ask import ask_statuses, leader_among
 from quorate.runtime.async_clerk import AsyncClerk
 from quorate.runtime.cluster_file import (
@@ -33,7 +34,7 @@ from quorate.runtime.cluster_file import (
     node_directory,
 )
 from quorate.runtime.local_members import LocalNode
-from quorate.runtime.local_ports import free_ports
+from quorate.runtime.local_ports import LOOPBACK, free_ports
 from quorate.runtime.system_errors import explained
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
@@ -70,9 +71,12 @@ class LocalCluster:
         nodes: its present members, if they are not those of the file.
         serve_options: further options of `quorate serve` for all nodes.
         program: the program to run instead of the `quorate` command.
+        secure: whether to use TLS and a password, with files that are made in `tls_dir`.
 
     Attributes:
         members: all members, running or not.
+        tls_dir: the folder of a secure cluster, as `quorate cert cluster` makes it.
+        access: that of the administrator.
     """
 
     def __init__(
@@ -83,6 +87,7 @@ class LocalCluster:
         nodes: Sequence[LocalNode] = (),
         serve_options: Sequence[str] = (),
         program: Sequence[str] = QUORATE,
+        secure: bool = False,
     ) -> None:
         self.directory = directory
         self._file = file
@@ -91,6 +96,10 @@ class LocalCluster:
         self._program = tuple(program)
         self._serve_options = tuple(serve_options)
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
+        self.tls_dir = directory / "tls"
+        self.access = ANONYMOUS
+        if secure:
+            self._secure()
 
     @classmethod
     def create(
@@ -100,6 +109,7 @@ class LocalCluster:
         nodes: int = 3,
         serve_options: Sequence[str] = (),
         program: Sequence[str] = QUORATE,
+        secure: bool = False,
     ) -> Self:
         """Returns a new cluster on free ports, whose nodes do not run yet.
 
@@ -111,7 +121,7 @@ class LocalCluster:
         ports = free_ports(2 * nodes)
         file = ClusterFile.of_ports(ports[:nodes], ports[nodes:])
         file.save(directory)
-        return cls(directory, file, serve_options=serve_options, program=program)
+        return cls(directory, file, serve_options=serve_options, program=program, secure=secure)
 
     @property
     def cluster_id(self) -> str:
@@ -234,7 +244,7 @@ class LocalCluster:
 
     async def statuses(self) -> list[NodeStatus | None]:
         """Returns the status of each member; None for those that cannot be reached."""
-        return await ask_statuses(self.servers, timeout_s=_STATUS_TIMEOUT_S)
+        return await ask_statuses(self.servers, timeout_s=_STATUS_TIMEOUT_S, access=self.access)
 
     async def wait_until_serving(self, timeout_s: float = 120.0) -> NodeStatus:
         """Waits for the answer to a linearizable read; returns the leader's status.
@@ -257,7 +267,8 @@ class LocalCluster:
             ) from error
 
     async def _read(self) -> None:
-        async with AsyncClerk(self.servers) as clerk:
+        access = self.access
+        async with AsyncClerk(self.servers, password=access.password, tls=access.tls) as clerk:
             while True:
                 try:
                     await clerk.get(b"", timeout=_READ_TIMEOUT_S)
@@ -268,6 +279,19 @@ class LocalCluster:
                     return
 
     # ------------------------------------------------------------------ details
+
+    def _secure(self) -> None:
+        from quorate.runtime.authority import Authority  # noqa: PLC0415 - slow to import
+
+        folder = self.tls_dir
+        authority = Authority(folder) if folder.exists() else Authority.create(folder)
+        for member in self.members:
+            authority.issue_node(self.cluster_id, member.id, [LOOPBACK])
+        client = authority.issue("client")
+        password = authority.ensure_admin_password()
+        self._serve_options += ("--tls-dir", str(folder), "--admin-password-file", str(password))
+        tls = client_context(authority.ca, client.cert, client.key)
+        self.access = Access(password=read_password(password), tls=tls)
 
     def _command(self, node: NodeId, *, join: bool) -> list[str]:
         command = [*self._program, "serve", "--stop-with-stdin"]
