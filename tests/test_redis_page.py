@@ -5,8 +5,7 @@ from collections import Counter
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-from tests.kv.redis_server import PROGRAM, running_redis
+from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.node.commands import COMMANDS
 from quorate.node.missing_commands import MISSING_COMMANDS
@@ -31,9 +30,13 @@ def test_missing_commands_are_missing():
     assert {name.lower() for name in missing_commands()} == MISSING_COMMANDS
 
 
-@pytest.mark.skipif(PROGRAM is None, reason="Redis is not installed (redis-tools)")
+@needs_redis()
 def test_all_missing_commands_are_listed():
     with running_redis() as connect, closing(connect()) as redis:
-        names = {name.decode().upper() for name in redis.execute("COMMAND", "LIST")}
-    commands = {name for name in names if "|" not in name} | NEW_IN_7_2  # without subcommands
+        docs = redis.execute("COMMAND", "DOCS")
+    commands = NEW_IN_7_2 | {
+        name.decode().upper()
+        for name, fields in zip(docs[::2], docs[1::2], strict=True)
+        if fields[fields.index(b"since") + 1] < b"7.3"
+    }
     assert set(missing_commands()) == commands - {name.decode() for name in COMMANDS}

@@ -1,5 +1,11 @@
-"""An unmodified Redis, to compare with."""
+"""An unmodified Redis, to compare with.
 
+It is the program that `QUORATE_TEST_REDIS` names, or `build/redis/bin/redis-server`, or Debian's:
+`redis-check-rdb` of the package redis-tools is a whole Redis if it is called `redis-server`.
+"""
+
+import os
+import re
 import shutil
 import socket
 import subprocess
@@ -9,11 +15,32 @@ from functools import partial
 from pathlib import Path
 
 import hiredis
+import pytest
 from tests.integration.eventually import eventually
 from tests.node.cluster import encode
 
-PROGRAM = shutil.which("redis-check-rdb")
-"""The package redis-tools has this program, which is a whole Redis if it is called so."""
+PROGRAM = (
+    os.environ.get("QUORATE_TEST_REDIS")
+    or shutil.which(str(Path(__file__).parents[2] / "build/redis/bin/redis-server"))
+    or shutil.which("redis-check-rdb")
+)
+
+
+def _version():
+    if PROGRAM is None:
+        return 0, 0
+    text = subprocess.check_output(["redis-server", "--version"], executable=PROGRAM, text=True)
+    return tuple(map(int, re.findall(r"v=(\d+)\.(\d+)", text)[0]))
+
+
+VERSION = _version()
+"""Major and minor number; zeros without a Redis."""
+
+
+def needs_redis(major=7, minor=0):
+    """Returns a mark that skips a test without a Redis of at least this version."""
+    reason = f"needs Redis {major}.{minor} or later: name its redis-server in QUORATE_TEST_REDIS"
+    return pytest.mark.skipif((major, minor) > VERSION, reason=reason)
 
 
 class Redis:

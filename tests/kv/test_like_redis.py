@@ -7,14 +7,14 @@ import hiredis
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.kv.redis_server import PROGRAM, running_redis
+from tests.kv.redis_server import VERSION, needs_redis, running_redis
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.errors import CommandError
 from quorate.kv.replies import ErrorReply, SimpleString
 
-pytestmark = pytest.mark.skipif(PROGRAM is None, reason="Redis is not installed (redis-tools)")
+pytestmark = needs_redis()
 
 FAR_S = 4_000_000_000
 """Seconds since 1970, in the year 2096."""
@@ -161,6 +161,8 @@ def same(name, ours, theirs):
     if name in {"BITCOUNT", "BITPOS", "GETEX", "LCS"} and str(ours).startswith("ERR"):
         return True  # Redis 7.0 looks at the key before it checks the last arguments
     if isinstance(theirs, hiredis.ReplyError):
+        if VERSION > (7, 2) and name in {"BITCOUNT", "BITPOS"} and str(theirs).startswith("ERR"):
+            return True  # since 7.4 it checks them first
         return ours == str(theirs)
     if theirs == b"raw":
         return ours in {b"raw", b"embstr", b"int"}  # Redis looks at how the value came to be

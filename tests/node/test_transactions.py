@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.kv.redis_server import PROGRAM, running_redis
+from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
@@ -52,7 +52,7 @@ def connect():
         yield connect
 
 
-@pytest.mark.skipif(PROGRAM is None, reason="Redis is not installed (redis-tools)")
+@needs_redis()
 @settings(max_examples=300)
 @given(steps=st.lists(st.tuples(st.sampled_from([0, 1, 1]), lines), max_size=25))
 def test_same_as_redis(connect, steps):
