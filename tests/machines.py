@@ -185,9 +185,12 @@ class Host(Space):
         """Runs `quorate ARGUMENTS...` to its end."""
         return self.run(*QUORATE, *arguments, **options)
 
-    def serve(self, *options: object, **popen_options: Any) -> subprocess.Popen[Any]:
+    def serve(
+        self, *options: object, is_secure: bool = False, **popen_options: Any
+    ) -> subprocess.Popen[Any]:
         """Starts `quorate serve` with the host's number as id; returns before it serves."""
-        known = ("serve", "--insecure", f"--id={self.number}", f"--data-dir={self.data_dir}")
+        allowance = () if is_secure else ("--insecure",)
+        known = ("serve", *allowance, f"--id={self.number}", f"--data-dir={self.data_dir}")
         with (self.directory / "log").open("ab") as log:
             pipes = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **popen_options}
             return self.start(*QUORATE, *known, *options, **pipes)
@@ -279,6 +282,13 @@ class Network:
         done = hosts[0].quorate("delete", f"--servers={servers}", "--timeout=100", "no-such-key")
         assert done.returncode == 0, done.stderr
         return nodes
+
+    def capture(self, path: Path) -> None:
+        """Writes the packets that pass the switch to a file, from now on."""
+        program = Path(__file__).with_name("capture.py")
+        capture = self._switch.start(sys.executable, "-P", program, path, stdout=subprocess.PIPE)
+        assert capture.stdout is not None
+        assert capture.stdout.readline() == b"ready\n"
 
     def cut(self, host: Host, *others: Host) -> None:
         """Drops all packets between `host` and each of the others, without an error."""

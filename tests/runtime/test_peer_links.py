@@ -41,7 +41,10 @@ def committed(configuration: Configuration, index: int) -> Membership:
 class Peer:
     """One server's links, and what they have reported."""
 
-    def __init__(self, node, members, *, data_id="", given_addresses=None, connect_address=str):
+    def __init__(
+        self, node, members, *, data_id="", given_addresses=None, connect_address=str, tls=None
+    ):
+        self.tls = tls
         self.node = node
         self.messages: asyncio.Queue[tuple[NodeId, PeerMessage]] = asyncio.Queue()
         self.changes: asyncio.Queue[tuple[NodeId, bool]] = asyncio.Queue()
@@ -80,6 +83,7 @@ class Peer:
             rng=random.Random(self.node),
             given_addresses=self._given_addresses,
             connect_address=self._way_to,
+            tls=self.tls,
         )
         # As in production: a server that is called back at once already finds the port open.
         listening = socket.create_server(place_of(self.address), reuse_port=True)
