@@ -72,7 +72,7 @@ class SecureLoad(Workers):
         asyncio.run(run())
 
     def _run_redis_py(self, client):
-        """Connects anew for each call, and goes to the next node if one is down or has no leader."""
+        """Connects to the next node for each call. A node may be down, or lose its leader."""
         ca, servers = self._options["ca"], itertools.cycle(self._servers)
         options = {
             "username": "default",

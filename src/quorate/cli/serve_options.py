@@ -25,8 +25,8 @@ from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
+from quorate.runtime.access import read_password
 from quorate.runtime.server import ServerConfig
-from quorate.runtime.text_files import TextError, read_text
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
@@ -357,16 +357,14 @@ def _check_path(option: str, path: str) -> None:
 
 
 def _admin_password(options: ServeOptions) -> bytes | None:
-    source, text = ADMIN_PASSWORD_VARIABLE, os.environ.get(ADMIN_PASSWORD_VARIABLE)
     if options.admin_password_file is not None:
         _check_path("--admin-password-file", options.admin_password_file)
-        source = f"--admin-password-file {options.admin_password_file}"
         try:
-            text = read_text(Path(options.admin_password_file))
-        except OSError as error:
-            raise ConfigError(f"cannot read {source}: {error.strerror}") from error
-        except TextError as error:
-            raise ConfigError(f"{source} is no text: save it as UTF-8") from error
+            return read_password(Path(options.admin_password_file))
+        except ValueError as error:
+            raise ConfigError(f"--admin-password-file: {error}") from error
+    source = ADMIN_PASSWORD_VARIABLE
+    text = os.environ.get(source)
     if text is None:
         if options.reset_admin:
             raise ConfigError(

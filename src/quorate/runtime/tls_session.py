@@ -28,18 +28,22 @@ _WRONG_PURPOSE: Final = 26
 class TlsSession:
     """One end of a connection. After an `ssl.SSLError`, send `take_output` and close it.
 
+    Args:
+        context: of a server or of a client.
+        server_hostname: the name that a client expects in the certificate.
+
     Attributes:
         is_established: the handshake is over.
         has_ended: the other side has said that it sends no more.
     """
 
-    def __init__(self, context: ssl.SSLContext) -> None:
+    def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
         self.is_established = False
         self.has_ended = False
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
+        is_server = server_hostname is None and context.protocol == ssl.PROTOCOL_TLS_SERVER
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, is_server, server_hostname)
         self._bytes_without_data = 0
 
     def shake_hands(self, data: bytes) -> None:
