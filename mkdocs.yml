@@ -29,6 +29,8 @@ nav:
   - Start: index.md
   - Operate:
       - Deployment: service.md
+      - Security: security.md
+      - TLS: tls.md
       - Users and permissions: users.md
       - Members and failures: membership.md
       - Disaster recovery: disaster.md
