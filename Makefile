@@ -15,7 +15,7 @@ FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
 COMPILED := src/quorate/compiled.json
 
-.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines lint check format coverage soak fuzz bench docs clean
+.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines ioredis lint check format coverage soak fuzz bench docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -48,9 +48,12 @@ machines: $(INSTALLED)  ## tests between machines in network name spaces of thei
 	$(RUN) pytest -n 2 -m "machines and not soak"
 
 test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical tests/codec tests/wire \
+	$(LOWEST_VENV)/bin/python -m pytest -n logical tests/codec tests/wire tests/cli/test_cert.py \
 	    tests/cli/test_serve_options.py tests/cli/test_main.py tests/cli/test_status.py \
 	    tests/cli/test_operations.py tests/storage/test_store.py tests/runtime/test_clerk_shells.py
+
+ioredis:  ## install this client into build/, so that its tests are not skipped; needs npm
+	npm install --prefix build/node --ignore-scripts --no-audit --no-fund --loglevel error ioredis@5.6.1
 
 torture: $(INSTALLED)  ## real servers in a hostile world for two minutes; what they answered is judged
 	$(VENV)/bin/quorate torture

@@ -16,6 +16,7 @@ typedef struct {
     size_t pipeline;
     char *value;
     size_t value_bytes;
+    const char *password; // of the default user, for RESP; or NULL
 } Load;
 
 extern Load load;

@@ -2,7 +2,9 @@
 //
 //     load --protocol resp|etcd|zookeeper --server IP:PORT [--server ...]
 //          [--operation SET] [--connections 1] [--pipeline 1] [--keys 1] [--value-bytes 64]
-//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT]
+//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--ca FILE]
+//
+// With --ca it uses TLS. With the variable LOAD_PASSWORD, RESP connections log in.
 //
 // Each connection sends a pipeline, waits for all its replies, and repeats this until the seconds
 // or the operations are used up. The result is a line of JSON. After an error there is no result.
@@ -10,6 +12,7 @@
 // It is in C because it shares the processors with the servers that it measures.
 
 #include "load.h"
+#include "tls.h"
 
 #include <arpa/inet.h>
 #include <err.h>
@@ -38,6 +41,7 @@ enum {
 typedef struct {
     Channel channel;
     int socket;
+    SSL *tls; // or NULL
     bool is_blocked; // the socket has not taken all output
     size_t unanswered;
     double sent_s;
@@ -47,6 +51,7 @@ Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64};
 
 static struct {
     const Protocol *protocol;
+    SSL_CTX *tls;
     struct sockaddr_in servers[MAX_SERVERS];
     size_t server_count, connections, keys, operations;
     double warm_up_s, seconds;
@@ -83,6 +88,8 @@ static void connect_to(Connection *connection, const struct sockaddr_in *server)
         setsockopt(connection->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int)) < 0 ||
         connect(connection->socket, (const struct sockaddr *)server, sizeof *server) < 0)
         err(1, "cannot connect to port %d", ntohs(server->sin_port));
+    if (options.tls)
+        connection->tls = tls_connect(options.tls, connection->socket);
     watch(connection, EPOLL_CTL_ADD);
 }
 
@@ -91,7 +98,9 @@ static void flush(Connection *connection) {
     if (!output->size)
         return;
     ssize_t sent =
-        send(connection->socket, output->data, output->size, MSG_DONTWAIT | MSG_NOSIGNAL);
+        connection->tls
+            ? tls_send(connection->tls, output->data, output->size)
+            : send(connection->socket, output->data, output->size, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (sent < 0 && errno != EAGAIN)
         err(1, "send");
     if (sent > 0)
@@ -124,7 +133,11 @@ static void record_latency(double seconds, size_t operations) {
 
 static void read_replies(Connection *connection) {
     Buffer *input = &connection->channel.input;
-    ssize_t size = recv(connection->socket, reserve(input, READ_BYTES), READ_BYTES, MSG_DONTWAIT);
+    uint8_t *space = reserve(input, READ_BYTES);
+    ssize_t size = connection->tls ? tls_receive(connection->tls, space, READ_BYTES)
+                                   : recv(connection->socket, space, READ_BYTES, MSG_DONTWAIT);
+    if (size < 0 && errno == EAGAIN)
+        return;
     if (size < 0)
         err(1, "recv");
     if (size == 0) {
@@ -133,7 +146,10 @@ static void read_replies(Connection *connection) {
         watch(connection, EPOLL_CTL_DEL);
         return;
     }
-    input->size += size;
+    do // epoll does not know of the records that OpenSSL has read ahead
+        input->size += size;
+    while (connection->tls && SSL_has_pending(connection->tls) &&
+           (size = tls_receive(connection->tls, reserve(input, READ_BYTES), READ_BYTES)) > 0);
     size_t finished = options.protocol->receive(&connection->channel);
     if (!finished)
         return;
@@ -266,6 +282,7 @@ static void parse_options(int count, char **arguments) {
         {"warm-up", required_argument, NULL, 'w'},
         {"seconds", required_argument, NULL, 't'},
         {"operations", required_argument, NULL, 'n'},
+        {"ca", required_argument, NULL, 'a'},
         {0},
     };
     for (int option; (option = getopt_long(count, arguments, "", known, NULL)) != -1;)
@@ -280,6 +297,7 @@ static void parse_options(int count, char **arguments) {
         case 'w': options.warm_up_s = parse_number(optarg, 0, INT32_MAX); break;
         case 't': options.seconds = parse_number(optarg, 0, INT32_MAX); break;
         case 'n': options.operations = parse_number(optarg, 1, INT32_MAX); break;
+        case 'a': options.tls = tls_trust(optarg); break;
         default: exit(2);
         }
     if (!options.protocol || !options.server_count)
@@ -291,6 +309,7 @@ static void parse_options(int count, char **arguments) {
 int main(int count, char **arguments) {
     parse_options(count, arguments);
     load.value = memset(allocate(1, load.value_bytes), 'x', load.value_bytes);
+    load.password = getenv("LOAD_PASSWORD");
     srand48(getpid()); // or short runs would all use the same few keys
     poller = epoll_create1(0);
     connections = allocate(options.connections, sizeof *connections);

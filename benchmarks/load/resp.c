@@ -20,7 +20,7 @@ static const char *const *const EXPECTED[OPERATION_COUNT] = {
                                "*4\r", "$", "+OK", ":", ":", NULL},
 };
 
-static const char *const PING_REPLY[] = {"+", NULL};
+static const char *const GREETED[] = {"+", NULL};
 
 typedef struct {
     bool is_open;
@@ -47,8 +47,12 @@ static void append_set(Buffer *output, const char *key) {
 }
 
 // The reply shows that the server has accepted the connection, which takes long under load.
-static void ping(Channel *channel) {
-    append_text(&channel->output, "*1\r\n$4\r\nPING\r\n");
+static void greet(Channel *channel) {
+    if (load.password) {
+        append_text(&channel->output, "*2\r\n$4\r\nAUTH\r\n");
+        append_argument(&channel->output, "", load.password, strlen(load.password));
+    } else
+        append_text(&channel->output, "*1\r\n$4\r\nPING\r\n");
 }
 
 static void request(Channel *channel, const char *key) {
@@ -85,7 +89,7 @@ static size_t receive(Channel *channel) {
     Buffer *input = &channel->input;
     size_t finished = 0;
     for (const char *end; (end = memchr(input->data, '\n', input->size));) {
-        const char *const *lines = state->is_open ? EXPECTED[load.operation] : PING_REPLY;
+        const char *const *lines = state->is_open ? EXPECTED[load.operation] : GREETED;
         const char *line = (char *)input->data, *expected = lines[state->line];
         bool has_value = *expected == '$';
         if (strncmp(line, expected, strlen(expected)) != 0 ||
@@ -104,4 +108,4 @@ static size_t receive(Channel *channel) {
     return finished;
 }
 
-const Protocol resp = {"resp", sizeof(State), ping, request, receive, NULL};
+const Protocol resp = {"resp", sizeof(State), greet, request, receive, NULL};

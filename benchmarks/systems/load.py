@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.systems.system import Protocol, System, find_program
+from benchmarks.systems.system import NotInstalledError, Protocol, System, find_program
 
 KEYS = 10_000
 VALUE_BYTES = 64
@@ -115,8 +115,13 @@ def run_load(
     command.append(f"--warm-up={WARM_UP_S}" if operations is None else f"--operations={operations}")
     if seconds is not None:
         command.append(f"--seconds={seconds}")
+    environment = dict(os.environb)
+    if system.ca is not None:
+        command.append(f"--ca={system.ca}")
+    if system.access.password is not None:
+        environment[b"LOAD_PASSWORD"] = system.access.password
     cpu_before_s = system.cpu_s
-    ended = subprocess.run(command, capture_output=True, check=False, text=True)
+    ended = subprocess.run(command, capture_output=True, check=False, text=True, env=environment)
     if ended.returncode != 0:
         raise LoadError(f"{system.name}, {load}: {ended.stderr.strip()}")
     cpu_s = system.cpu_s - cpu_before_s
@@ -151,11 +156,23 @@ def generator_command(protocol: Protocol, servers: Sequence[str], load: Load) ->
     ]
 
 
+def find_compiler() -> str:
+    """Returns a compiler that can build the generator, or raises `NotInstalledError`."""
+    hint = "the load generator needs a C compiler and OpenSSL: apt-get install gcc libssl-dev"
+    compiler = find_program(["cc"], hint)
+    headers = subprocess.run([compiler, "-E", _SOURCES / "tls.c"], capture_output=True, check=False)
+    if headers.returncode != 0:
+        raise NotInstalledError(hint)
+    return compiler
+
+
 @functools.cache
 def _compile_generator() -> Path:
-    compiler = find_program(["cc"], "the load generator needs a C compiler: apt-get install gcc")
+    compiler = find_compiler()
     _PROGRAM.parent.mkdir(exist_ok=True)
     new = _PROGRAM.with_suffix(f".{os.getpid()}")  # another process may be running the old one
     sources = sorted(_SOURCES.glob("*.c"))
-    subprocess.run([compiler, "-O2", "-Wall", "-Wextra", "-o", new, *sources], check=True)
+    subprocess.run(
+        [compiler, "-O2", "-Wall", "-Wextra", "-o", new, *sources, "-lssl", "-lcrypto"], check=True
+    )
     return new.replace(_PROGRAM)

@@ -1,5 +1,6 @@
 """The systems that Quorate is compared with, each with the settings that its users run it with."""
 
+import asyncio
 import json
 import shutil
 import struct
@@ -15,6 +16,9 @@ from benchmarks.systems.system import (
     reply_contains,
 )
 
+from quorate.runtime.access import Access, client_context
+from quorate.runtime.ask import NoAnswerError, ask
+from quorate.runtime.authority import Authority
 from quorate.runtime.local_ports import LOOPBACK, free_ports
 
 
@@ -34,7 +38,7 @@ class Redis(System):
         self._servers = [f"{LOOPBACK}:{port}"]
         self._run(
             [
-                *(self._program(), "--bind", LOOPBACK, "--port", str(port), "--save", ""),
+                *(self._program(), "--bind", LOOPBACK, *self._prepare_port(port), "--save", ""),
                 *("--appendonly", "yes", "--appendfsync", "always"),
             ],
             server=self._servers[0],
@@ -42,11 +46,39 @@ class Redis(System):
         self.find_leader()
 
     def find_leader(self) -> None:
-        self._wait_until(lambda: reply_contains(self._servers[0], b"PING\r\n", b"PONG"))
+        self._wait_until(self._answers)
+
+    def _answers(self) -> bool:
+        try:
+            reply = asyncio.run(ask(self._servers[0], b"PING", timeout_s=1, access=self.access))
+        except NoAnswerError:
+            return False
+        return reply == b"PONG"
+
+    def _prepare_port(self, port: int) -> list[str]:
+        """Returns the options for the clients' port."""
+        return ["--port", str(port)]
 
     @staticmethod
     def _program() -> str:
         return find_program(["redis-server"], "apt-get install redis-server")
+
+
+class SecureRedis(Redis):
+    """With TLS and a password."""
+
+    name = "Redis alone with TLS"
+
+    def _prepare_port(self, port: int) -> list[str]:
+        authority = Authority.create(self.directory / "tls")
+        own = authority.issue("redis", hosts=[LOOPBACK])
+        self.ca = authority.ca
+        self.access = Access(password="benchmark", tls=client_context(self.ca))
+        return [
+            *("--port", "0", "--tls-port", str(port), "--tls-auth-clients", "no"),
+            *("--tls-cert-file", str(own.cert), "--tls-key-file", str(own.key)),
+            *("--requirepass", "benchmark"),
+        ]
 
 
 class Etcd(System):

@@ -24,6 +24,7 @@ class Quorate(System):
     """
 
     name = "Quorate"
+    is_secure = False
 
     def __init__(
         self,
@@ -48,7 +49,10 @@ class Quorate(System):
             nodes=self._nodes,
             serve_options=self._serve_options,
             program=self._program,
+            secure=self.is_secure,
         )
+        if self.is_secure:
+            self.access, self.ca = self._cluster.access, self._cluster.tls_dir / "ca.crt"
         self._cluster.start()
         self.find_leader()
 
@@ -82,3 +86,10 @@ class Quorate(System):
 
     def stop(self) -> None:
         self._cluster.stop()
+
+
+class SecureQuorate(Quorate):
+    """With TLS for clients and between the nodes, and a password."""
+
+    name = "Quorate with TLS"
+    is_secure = True

@@ -12,6 +12,8 @@ from enum import Enum
 from pathlib import Path
 from typing import Self
 
+from quorate.runtime.access import ANONYMOUS
+
 START_TIMEOUT_S = 60.0
 _LIBC = ctypes.CDLL(None)
 
@@ -37,6 +39,8 @@ class System(ABC):
         is_replicated: whether it has three nodes, not one.
         polls: whether it takes much processor time without a load.
         warm_up_turns: how many turns under load it needs to reach its full speed.
+        access: TLS and the password for its clients, once it runs.
+        ca: the certificate of its authority, if it uses TLS.
     """
 
     name: str
@@ -44,6 +48,8 @@ class System(ABC):
     is_replicated = True
     polls = False
     warm_up_turns = 10
+    access = ANONYMOUS
+    ca: Path | None = None
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory.absolute()

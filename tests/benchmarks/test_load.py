@@ -1,26 +1,44 @@
 """The load generator against real servers. Systems that are not installed are skipped."""
 
-import shutil
-
 import pytest
 import redis
-from benchmarks.systems.load import Load, LoadError, Sample, fill, percentiles_ms, run_load
-from benchmarks.systems.other_systems import Etcd, ZooKeeper
-from benchmarks.systems.quorate import Quorate
+from benchmarks.systems.load import (
+    Load,
+    LoadError,
+    Sample,
+    fill,
+    find_compiler,
+    percentiles_ms,
+    run_load,
+)
+from benchmarks.systems.other_systems import Etcd, SecureRedis, ZooKeeper
+from benchmarks.systems.quorate import Quorate, SecureQuorate
 from benchmarks.systems.system import NotInstalledError
 
-pytestmark = [
-    pytest.mark.processes,
-    pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler"),
+pytestmark = pytest.mark.processes
+SYSTEMS = [
+    Quorate,
+    *(
+        pytest.param(kind, marks=pytest.mark.long)
+        for kind in (SecureQuorate, SecureRedis, Etcd, ZooKeeper)
+    ),
 ]
-SYSTEMS = [Quorate, *(pytest.param(kind, marks=pytest.mark.long) for kind in (Etcd, ZooKeeper))]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _needs_compiler():
+    try:
+        find_compiler()
+    except NotInstalledError as error:
+        pytest.skip(str(error))
 
 
 @pytest.fixture(scope="module", params=SYSTEMS)
 def system(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("system")
     # One node has no elections, however busy the machine is.
-    system = Quorate(directory, 1) if request.param is Quorate else request.param(directory)
+    kind = request.param
+    system = kind(directory, 1) if issubclass(kind, Quorate) else kind(directory)
     try:
         system.version()
     except NotInstalledError as error:

@@ -118,6 +118,14 @@ def terminal(servers):
         yield terminal
 
 
+def test_history_leaves_out_passwords(terminal):
+    terminal.wait_for("> ")
+    for line, reply in [("ECHO kept", '"kept"'), ("auth default x", "OK"), ("\x10", '"kept"')]:
+        terminal.type(f"{line}\n")  # Ctrl-P recalls the last line
+        terminal.wait_for(reply)
+        terminal.wait_for("> ")
+
+
 def test_a_terminal(terminal):
     terminal.wait_for("> ")
     terminal.type("getr\t")  # completed to the end of the name

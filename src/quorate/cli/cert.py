@@ -16,9 +16,9 @@ from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.parameters import Directory, NodeNumber, WholeNumber, show_help_without_command
 from quorate.cli.serve_options import (
     ConfigError,
-    _check_new_cluster,
-    _parse_members,
     check_cluster_id,
+    check_new_cluster,
+    parse_members,
 )
 from quorate.raft.configuration import Member
 from quorate.runtime.authority import (
@@ -131,8 +131,8 @@ def cluster(
     That is an authority, a certificate for each node and for a client, and a password for the
     administrator. An authority, keys and a password that the folder has are kept.
     """
-    parsed = _parse_members(members)
-    _check_new_cluster(cluster_id, parsed)
+    parsed = parse_members(members)
+    check_new_cluster(cluster_id, parsed)
     names = {m.id: _hosts([m.peer_address, m.client_address, *hosts]) for m in parsed}
     if not (tls_dir / "ca.crt").exists():
         Authority.create(tls_dir, days=max(days, AUTHORITY_DAYS))

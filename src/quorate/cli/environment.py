@@ -9,7 +9,7 @@ from quorate.cli.cluster_options import CLUSTER_VARIABLES
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
-_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE, "QUORATE_ADMIN_PASSWORD")
+_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE)
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables
@@ -37,8 +37,10 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     from difflib import get_close_matches  # noqa: PLC0415
 
     from quorate.cli.serve import serve  # noqa: PLC0415
+    from quorate.cli.serve_options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
 
-    known = [*_OF_ALL_COMMANDS, *(name for option in serve.params for name in variables_of(option))]
+    known = [*_OF_ALL_COMMANDS, ADMIN_PASSWORD_VARIABLE]
+    known += [name for option in serve.params for name in variables_of(option)]
     for name in candidates:
         if name not in known:
             similar = get_close_matches(name, known, n=1, cutoff=0.8)

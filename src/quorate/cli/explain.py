@@ -10,6 +10,7 @@ import click
 
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure
+from quorate.cli.expiry import expiry_warnings
 from quorate.cli.formatting import format_duration
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import survey
@@ -78,11 +79,12 @@ def explanation(
     else:
         lines = _describe_outage(newest, members, non_members, leader, troubles)
         running = {status.id for status in members}
-        lines += _hidden_nodes(members, has_leader=False)
+        lines += [*_hidden_nodes(members, has_leader=False), *expiry_warnings(members)]
         return [*lines, *_unreachable_from_here(newest, troubles, running)], False
     lines += [*_hidden_nodes(members, has_leader=True), *_broken_links(members)]
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
+    lines += expiry_warnings(members)
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, True

@@ -157,3 +157,8 @@ def _recover(disk: DirectoryDisk, cluster_id: str, member: Member, data_dir: Pat
         f"others join:  quorate serve --join {member.client_address} ..., each with an empty data "
         "directory; then quorate member add"
     )
+    if insecure:
+        click.echo(
+            "with TLS:     give --tls-dir and --admin-password-file in place of --insecure; nodes "
+            f"need certificates for the new id: quorate cert node --cluster {cluster_id} ..."
+        )

@@ -82,14 +82,14 @@ def server_config(options: ServeOptions) -> ServerConfig:
     """
     if problem := directory_name_problem(options.data_dir):
         raise ConfigError(f"--data-dir: {problem}")
-    members = _parse_members(options.members)
+    members = parse_members(options.members)
     if options.join and (options.initialize is not None or members):
         raise ConfigError(
             "--join is for an existing cluster, which tells the node its members: remove "
             "--initialize and --member"
         )
     if options.initialize is not None:
-        _check_new_cluster(options.initialize, members)
+        check_new_cluster(options.initialize, members)
     join = tuple(_read_addresses(options.join, "--join"))
     client, peer = _own_addresses(options, members)
     if client == peer:
@@ -140,7 +140,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
 # ---------------------------------------------------------------------- members
 
 
-def _parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
+def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
     """Returns the members ordered by id; refuses ids and addresses that occur twice."""
     members = sorted(_read_members(texts), key=lambda member: member.id)
     repeated_id = _first_repeated(member.id for member in members)
@@ -201,7 +201,7 @@ def check_cluster_id(cluster_id: str, where: str) -> None:
         )
 
 
-def _check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
+def check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
     check_cluster_id(cluster_id, "--initialize")
     if not members:
         raise ConfigError(

@@ -10,6 +10,7 @@ import msgspec
 
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure
+from quorate.cli.expiry import format_expiry
 from quorate.cli.formatting import (
     Row,
     format_bytes,
@@ -20,7 +21,7 @@ from quorate.cli.formatting import (
 )
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
-from quorate.node.status import NodeStatus, SnapshotProgress
+from quorate.node.status import CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
 
@@ -52,6 +53,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         level: of the cluster, as far as the node has applied the log.
         latest_level: the latest level that the node knows.
         build: whether its core is `compiled` or `interpreted`.
+        tls_mode: `off`, `allow`, `prefer` or `require`.
+        certificates: those that it uses for new connections.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
 
@@ -75,6 +78,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     level: int | None = None
     latest_level: int | None = None
     build: str | None = None
+    tls_mode: str | None = None
+    certificates: tuple[CertificateStatus, ...] | None = None
     reachable: bool
 
 
@@ -85,8 +90,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
 def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool) -> None:
     """Shows the state of each given node.
 
-    That is its role, its term, how far its log is committed and applied, and its snapshots. The
-    exit status is 1 if no node answers.
+    That is its role, its term, how far its log is committed and applied, its snapshots, and when
+    its certificates expire. The exit status is 1 if no node answers.
     """
     reports = asyncio.run(_reports(servers, access, timeout))
     if as_json:
@@ -237,13 +242,23 @@ def format_progress(progress: SnapshotProgress) -> str:
     return format_share(progress.offset, progress.size)
 
 
-# ---------------------------------------------------------------------- both tables
+# ---------------------------------------------------------------------- certificates
+
+_CERTIFICATE_HEADINGS = ("ID", "TLS", "KIND", "EXPIRES", "SUBJECT")
+
+
+def _certificate_rows(report: NodeReport) -> list[list[str]]:
+    rows = [[each.kind, format_expiry(each), each.subject] for each in report.certificates or ()]
+    return [[str(report.id), str(report.tls_mode), *row] for row in rows or [["-", "-", "-"]]]
+
+
+# ---------------------------------------------------------------------- all tables
 
 
 def print_tables(
     reports: Sequence[NodeReport], file: IO[str], *, is_terminal: bool, width: int | None = None
 ) -> None:
-    """Prints a table of the nodes, and one of the snapshots of those that have answered.
+    """Prints tables of the nodes, and of snapshots and certificates of those that have answered.
 
     Args:
         reports: one for each node.
@@ -263,6 +278,9 @@ def print_tables(
     tables: list[tuple[Row, list[list[str]], dict[int, str]]] = [(_HEADINGS, nodes, node_styles)]
     if snapshots:
         tables.append((_SNAPSHOT_HEADINGS, snapshots, {}))
+    if any(report.certificates for report in answered):
+        certificates = [row for report in answered for row in _certificate_rows(report)]
+        tables.append((_CERTIFICATE_HEADINGS, certificates, {}))
     for position, (headings, rows, row_styles) in enumerate(tables):
         if position:
             click.echo(file=file)

@@ -7,9 +7,8 @@
     ca.crl                      the revoked certificates, once there are any
     issued/SERIAL.crt           a copy of each certificate, to revoke renewed ones too
 
-Only this module imports `cryptography`; servers and clients do not need it. Keys are ECDSA P-256,
-which every TLS library has. The extensions are those that RFC 5280 asks for, as the strict checks
-of Python 3.13 do.
+Keys are ECDSA P-256, which every TLS library has. The extensions are those that RFC 5280 asks for,
+as the strict checks of Python 3.13 do.
 """
 
 import ipaddress
@@ -20,7 +19,6 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
-from urllib.parse import quote
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -29,6 +27,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.runtime.system_errors import explained
+from quorate.wire.peer_certificate import node_uri
 
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
@@ -107,7 +106,7 @@ class Authority:
         now: datetime | None = None,
     ) -> Issued:
         """Makes the certificate of a node that is reached by these names and IP addresses."""
-        uri = f"quorate://{quote(cluster, safe='')}/{node}"
+        uri = node_uri(cluster, node)
         return self.issue(f"node-{node}", hosts=hosts, uris=[uri], days=days, now=now)
 
     def issue(
