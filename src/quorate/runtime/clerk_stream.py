@@ -4,13 +4,11 @@ Both Clerks encrypt here, and not in a socket or transport. So they count the sa
 system does, which tells them whether a large request still moves on a slow line.
 """
 
-import contextlib
 import ssl
 
 from quorate.clerk.addresses import parse_address
+from quorate.runtime.tls_session import TlsSession
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
-
-_RECORD_BYTES = 16 * 1024
 
 
 class PlainStream:
@@ -40,27 +38,29 @@ class TlsStream:
 
     def __init__(self, context: ssl.SSLContext, host: str) -> None:
         self._parser = ReplyParser()
-        self._incoming = ssl.MemoryBIO()
-        self._outgoing = ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
-        self._unsent = bytearray()
+        self._session = TlsSession(context, host)
+        self._unsent = b""
 
     def send(self, requests: bytes) -> bytes:
+        if self._session.is_established:
+            return self._session.encrypt(requests)
         self._unsent += requests
-        with contextlib.suppress(ssl.SSLWantReadError):
-            while self._unsent:
-                self._tls.do_handshake()
-                del self._unsent[: self._tls.write(self._unsent)]
-        return self._outgoing.read()
+        return self._shake_hands(b"")
 
     def receive(self, data: bytes) -> tuple[list[ReceivedReply], bytes]:
-        self._incoming.write(data)
-        records = []
-        with contextlib.suppress(ssl.SSLWantReadError):
-            self._tls.do_handshake()
-            while self._incoming.pending and (record := self._tls.read(_RECORD_BYTES)):
-                records.append(record)
-        return self._parser.receive(b"".join(records)), self.send(b"")
+        answer = b""
+        if not self._session.is_established:
+            answer, data = self._shake_hands(data), b""
+        plain = self._session.decrypt(data) if self._session.is_established else b""
+        return self._parser.receive(plain), answer
+
+    def _shake_hands(self, data: bytes) -> bytes:
+        self._session.shake_hands(data)
+        output = self._session.take_output()
+        if self._session.is_established:
+            output += self._session.encrypt(self._unsent)
+            self._unsent = b""
+        return output
 
 
 Stream = PlainStream | TlsStream
