@@ -344,3 +344,84 @@ def test_strangers_make_room_for_new_connections():
     strangers = [Talk(cluster, cluster.leader) for _ in range(5)]
     assert Talk(cluster, cluster.leader, "secret")("PING") == first("PING") == [b"PONG"]
     assert [each.client.is_closed for each in strangers] == [True] * 4 + [False]
+
+
+def test_connections_from_before_the_first_password_make_room_too():
+    cluster = Cluster(limits=NodeLimits(max_connections=2))
+    leader = cluster.run_until_led()
+    idle = Talk(cluster, leader)
+    assert Talk(cluster, leader)("ACL SETUSER default >pw") == [b"OK"]
+    Talk(cluster, leader, "pw")
+    assert idle.client.is_closed
+
+
+def test_errors_of_strangers_delay_no_user(secure, admin):
+    Talk(secure, secure.leader)(*["NONSENSE"] * 2 * REFUSALS_PER_S, wait=0)
+    assert len(admin(*["NONSENSE"] * 100, wait=0)) == 100
+
+
+# ---------------------------------------------------------------------- ways around a check
+
+
+def test_any_password_ends_with_the_first_one_on_a_node_that_is_behind(cluster):
+    """Its requests named the user `default`, so the log took them for the administrator's."""
+    right, wrong = (Talk(cluster, cluster.followers[0], f"default {word}") for word in ("pw", "x"))
+    assert right("GET a") == wrong("GET a") == [None]
+    hold_back(cluster)
+    assert Talk(cluster, cluster.leader)("ACL SETUSER default >pw") == [b"OK"]
+    assert right("SET a 1") == wrong("SET b 1") == []
+    cluster.release()
+    assert (right.replies(), wrong.replies()) == ([b"OK"], ["NOAUTH"])
+
+
+@pytest.mark.parametrize("line", ["ACL SETUSER", "ACL DELUSER none", "ACL SETUSER other"])
+def test_only_setting_the_first_password_keeps_a_client_in(cluster, line):
+    early = Talk(cluster, cluster.leader)
+    early(line)
+    assert Talk(cluster, cluster.leader)("ACL SETUSER default >pw") == [b"OK"]
+    assert early("GET k") == ["NOAUTH"]
+
+
+def test_a_read_index_does_not_count_for_later_requests(secure, admin):
+    """A transport may deliver data after it was asked to pause."""
+    behind = hold_back(secure)
+    late = Talk(secure, behind)
+    late("PING", wait=0)
+    earlier = secure.take_held()
+    assert admin("ACL SETUSER app resetpass", wait=SECOND // 20) == [b"OK"]
+    data = encode("AUTH", "app", "pw") + encode("SET", "app:k", "v")
+    behind.node.gateway.client_data(late.client.id, data, secure.now)
+    for packet in earlier:
+        secure.hand_over(packet)
+    secure.settle()
+    secure.release()
+    assert late.replies() == ["NOAUTH", "WRONGPASS", "NOAUTH"]
+
+
+def test_a_right_login_outlasts_changes_from_before_it(secure, admin):
+    alone = secure.followers[0]
+    secure.isolate(alone.me)
+    assert admin("ACL DELUSER app", "ACL SETUSER app on >pw ~* +@all") == [1, b"OK"]
+    app = Talk(secure, alone, "app pw")
+    secure.heal()
+    assert app("SET k v", wait=2 * SECOND) == [b"OK"]
+
+
+def test_a_login_in_a_transaction_is_checked_by_the_present_users(secure):
+    """A wrong one was answered `UNAVAILABLE` in a healthy cluster."""
+    (reply,) = Talk(secure, secure.leader, "secret")("MULTI", "AUTH app wrong", "EXEC")[-1]
+    assert str(reply).startswith("WRONGPASS")
+
+
+def test_a_question_needs_the_permission_for_its_command(secure, admin):
+    assert admin("ACL SETUSER app +quorate.ask") == [b"OK"]
+    app = Talk(secure, secure.leader, "app pw")
+    assert app("QUORATE.ASK 1 QUORATE.MEMBER REMOVE 2", "QUORATE.READ app:k k") == ["NOPERM"] * 2
+
+
+def test_the_log_shows_whole_rules_and_errors_show_no_hash(secure, admin):
+    assert admin("ACL SETUSER b (~(> ~* +@all)") == [b"OK"]
+    assert "+@all" in secure.leader.audit[-1]
+    admin.client.send("ACL", "SETUSER", "b", b"on #" + hash_password(b"pw"))
+    secure.settle()
+    assert b"'on #...'" in admin.client.take()

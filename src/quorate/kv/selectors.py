@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorate.kv.access import CATEGORIES, READ, WRITE
-from quorate.kv.glob import glob_matches
+from quorate.kv.key_patterns import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
 _SYNTAX = "Syntax error"
@@ -23,7 +23,6 @@ _AFTER_ALL = (
 _key_rule = re.compile(rb"(?:%(r|w|rw|wr))?~([^\s\0]*)", re.IGNORECASE).fullmatch
 _channel_rule = re.compile(rb"&[^\s\0]*").fullmatch
 _command_rule = re.compile(rb"[+-][!-~]+").fullmatch
-_split_pattern = re.compile(rb"(?=[*?\[\\])").split
 _PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}
 _LONGEST_FIRST_ARGUMENT = 1024
 
@@ -76,23 +75,14 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     def allows_key(self, key: bytes, needed: int) -> bool:
         """Whether one pattern gives all these rights on a key."""
-        for beginning, rest, rights in self._patterns:
-            if (
-                rights & needed == needed
-                and key.startswith(beginning)
-                and (rest == b"*" or glob_matches(rest, key[len(beginning) :]))
-            ):
+        for matches, rights in self._patterns:
+            if rights & needed == needed and matches(key):
                 return True
         return self.keys is None
 
     @cached_property
-    def _patterns(self) -> list[tuple[bytes, bytes, int]]:
-        """The plain beginning of each pattern, its rest, and its rights."""
-        return [
-            (beginning, pattern[len(beginning) :], rights)
-            for pattern, rights in self.keys or ()
-            for beginning in _split_pattern(pattern, 1)[:1]
-        ]
+    def _patterns(self) -> list[tuple[Matcher, int]]:
+        return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
 
     # ------------------------------------------------------------------ rules
 

@@ -22,7 +22,7 @@ _ADMIN = categories_of("admin")
 _HASH_BYTES = 64
 _is_hash = re.compile(rb"[0-9a-f]{64}").fullmatch
 _has_blank = re.compile(rb"[\s\0]").search
-_inner_password = re.compile(rb"[\s(][<>]").search
+_inner_password = re.compile(rb"[\s(][<>#!]").search
 
 
 class SetUser(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=7):
@@ -59,7 +59,7 @@ def prepare_rules(arguments: list[bytes]) -> list[bytes]:
     """Returns the rules of `ACL SETUSER` with hashes for passwords, and each selector as one."""
     if (
         sum(map(len, arguments)) > MAX_USER_BYTES
-        or sum(each.count(b" ") + 1 for each in arguments) > MAX_RULES
+        or sum(max(1, len(each.split())) for each in arguments) > MAX_RULES
     ):
         raise CommandError(f"ACL SETUSER takes up to {MAX_RULES} rules and {MAX_USER_BYTES} bytes")
     hashed = {b">": b"#", b"<": b"!"}
@@ -76,18 +76,22 @@ def _join_selectors(arguments: Iterator[bytes]) -> Iterator[bytes]:
             following = next(arguments, None)
             if following is None:
                 raise CommandError(
-                    f"Unmatched parenthesis in acl selector starting at '{shown_rule(first)}'."
+                    f"Unmatched parenthesis in acl selector starting at '{_shown_rule(first)}'."
                 )
             rule += b" " + following
         yield rule
 
 
-def shown_rule(rule: bytes) -> str:
-    """Returns a rule for errors and the node's log: without a password or its hash."""
+def _shown_rule(rule: bytes) -> str:
+    """Returns a wrong rule up to anything in it that may be a password or a hash."""
+    found = _inner_password(rule)
+    return without_hash(rule[: found.end()] + b"..." if found else rule)
+
+
+def without_hash(rule: bytes) -> str:
+    """Returns a rule from `prepare_rules` for the node's log."""
     if rule.startswith((b"#", b"!")):
         rule = rule[:1] + b"..."
-    elif found := _inner_password(rule):
-        rule = rule[: found.end()] + b"..."
     return rule.decode(errors="replace")
 
 
@@ -139,7 +143,7 @@ def _set_user(
             user = _with_rule(user, rule, check_name)
         except RuleError as error:
             raise CommandError(
-                f"Error in ACL SETUSER modifier '{shown_rule(rule)}': {error}"
+                f"Error in ACL SETUSER modifier '{_shown_rule(rule)}': {error}"
             ) from None
     if _size(user) > MAX_USER_BYTES:
         raise CommandError(

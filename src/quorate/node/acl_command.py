@@ -39,17 +39,17 @@ _HELP = {
 }
 
 
-def change_users(words: Arguments, user: str, known: KnownUsers) -> Write:
-    """Returns the write for one of `CHANGES` by the user with this id.
+def change_users(words: Arguments, state: ConnectionState, known: KnownUsers) -> Write:
+    """Returns the write for one of `CHANGES` on a connection with this state.
 
     It is tried first, so that a password in a misspelt rule reaches no log.
     """
     if len(words) < 3:
         raise _wrong_number(words[1])
     change = (
-        SetUser(user, words[2], prepare_rules(words[3:]))
+        SetUser(state.user, words[2], prepare_rules(words[3:]))
         if words[1].upper() == b"SETUSER"
-        else DeleteUsers(user, words[2:])
+        else DeleteUsers(state.user, words[2:])
     )
     changed, _ = apply_change(known.users, change, check_name)
     if changed.is_open and known.has_admin_password:
@@ -57,6 +57,8 @@ def change_users(words: Arguments, user: str, known: KnownUsers) -> Write:
             "the user default needs a password as long as nodes are started with one "
             "(--admin-password-file)"
         )
+    if known.users.is_open and not changed.is_open:
+        state.keep_login()
     return Write(encode_request(change))
 
 

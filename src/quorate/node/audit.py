@@ -1,7 +1,7 @@
 """The line that the node's log gets for each change of members, users or settings."""
 
 from quorate.kv.definition import Command
-from quorate.kv.user_changes import prepare_rules, shown_rule
+from quorate.kv.user_changes import prepare_rules, without_hash
 from quorate.node.commands import Arguments
 from quorate.node.connection import Connection
 from quorate.node.requests import printable
@@ -26,7 +26,7 @@ def audit_lines(connection: Connection, command: Command, words: Arguments) -> l
         return []
     shown = [printable(word) for word in words[:_SHOWN_WORDS]]
     if name == "acl|setuser":
-        shown[3:] = map(shown_rule, prepare_rules(words[3:]))
+        shown[3:] = map(without_hash, prepare_rules(words[3:]))
     user = _quoted(printable(connection.state.user_name))
     return [f"user {user} at {connection.addresses[0]} sent: {' '.join(map(_quoted, shown))}"]
 

@@ -10,6 +10,7 @@ have to wait are in a backlog, with everything behind them.
 
 from collections import deque
 
+from quorate.node.clearance import Clearance
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
@@ -90,12 +91,8 @@ class Connection:
         is_incomplete: whether only the beginning of a request has arrived.
         awaited: while this has no reply, later requests are not looked at.
         hold: while this is not 0, neither; see `holds`.
-        held_since: since when the unread requests have waited for the users; None if they have not.
-        has_present_users: whether the node knows all changes of users before the unread requests.
-        has_changed_users: whether its last request has changed users.
-        login_since: since when the next request, a login, has waited after failed ones.
-        may_log_in: whether that login has waited long enough.
-        refusals: how many of its requests were refused.
+        received: how many requests have arrived.
+        clearance: belongs to the guard.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
     """
@@ -127,12 +124,8 @@ class Connection:
         self.is_incomplete = False
         self.awaited: Slot | None = None
         self.hold = 0
-        self.held_since: int | None = None
-        self.has_present_users = False
-        self.has_changed_users = False
-        self.login_since: int | None = None
-        self.may_log_in = False
-        self.refusals = 0
+        self.received = 0
+        self.clearance = Clearance()
         self.closing = False
         self.is_gone = False
         self._limits = limits
@@ -204,6 +197,16 @@ class Connection:
         )
 
     # ------------------------------------------------------------------ requests
+
+    @property
+    def request_number(self) -> int:
+        """The number of the request that was last taken from `unread`; the first has 1."""
+        return self.received - len(self.unread)
+
+    @property
+    def has_present_users(self) -> bool:
+        """Whether the node knows all changes of the users from before that request arrived."""
+        return self.request_number <= self.clearance.present_for
 
     def may_begin(self, request: Request) -> bool:
         """Whether this request, which has its slot, does not have to wait for earlier ones.

@@ -7,7 +7,7 @@ refused, until the client ends that state.
 """
 
 from quorate.kv.errors import CommandError
-from quorate.kv.users import ANONYMOUS, DEFAULT_NAME
+from quorate.kv.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
 from quorate.node.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
 
@@ -24,7 +24,9 @@ class Login:
         password: to check the login again, and to pass questions on to other members.
         is_final: whether it outlasts changes of the password, as in Redis. Not so before it is
             confirmed, nor for `default` while any password will do.
-        is_revoked: whether it has turned out to be wrong. The connection ends.
+        is_confirmed: whether it was checked after a read index.
+        is_wrong: by the known users. Before it is confirmed, a node that catches up may find it
+            right again.
     """
 
     def __init__(self, user: str, name: bytes, password: bytes) -> None:
@@ -32,7 +34,8 @@ class Login:
         self.name = name
         self.password = password
         self.is_final = False
-        self.is_revoked = False
+        self.is_confirmed = False
+        self.is_wrong = False
 
 
 class ConnectionState:
@@ -66,6 +69,17 @@ class ConnectionState:
     def log_in(self, login: Login) -> None:
         """Takes in a login that is not confirmed yet."""
         self.login, self.user, self.is_trusted = login, ANONYMOUS, False
+
+    def keep_login(self) -> None:
+        """Lets the client stay logged in when `default` gets its first password."""
+        login = self.login or Login(DEFAULT_ID, DEFAULT_NAME, b"")
+        login.is_final = login.is_confirmed = True
+        self.login, self.user = login, login.user
+
+    @property
+    def is_revoked(self) -> bool:
+        """Whether the login is wrong for good, so that the connection ends."""
+        return self.login is not None and self.login.is_confirmed and self.login.is_wrong
 
     @property
     def user_name(self) -> bytes:

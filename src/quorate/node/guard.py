@@ -12,8 +12,6 @@ from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.users import (
     ANONYMOUS,
-    DEFAULT_ID,
-    DEFAULT_NAME,
     FIRST_USERS,
     USERS_LEVEL,
     DeniedError,
@@ -23,7 +21,7 @@ from quorate.kv.users import (
 from quorate.node.acl_command import CHANGES, LOOKS
 from quorate.node.commands import Arguments, Parser
 from quorate.node.connection import Connection
-from quorate.node.connection_state import Login
+from quorate.node.connection_state import ConnectionState
 from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.logins import Logins, credentials_of
@@ -36,7 +34,8 @@ MAX_LOGIN_WAIT_US = 2_000_000
 """How long a login waits for its turn after failed ones from its address."""
 
 REFUSALS_PER_S = 1_000
-"""In a cluster with users, all clients of a node together get no more errors; they wait instead."""
+"""In a cluster with users, the clients of a node get no more errors; they wait instead. Those with
+a login and those without are counted apart, so that strangers delay no user."""
 FREE_REFUSALS = 10
 """The first errors of a connection never make it wait."""
 _SECOND_US = 1_000_000
@@ -71,7 +70,7 @@ class Guard:
         self._parser = parser
         self._raft = raft
         self._limits = limits
-        self._refusals_until = 0  # when the refusals so far are paid for
+        self._paid_at = {False: 0, True: 0}  # for the refusals so far, by `is_stranger`
 
     def admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
         """Returns whether a request may go on. If not, its connection is held.
@@ -80,7 +79,10 @@ class Guard:
             CommandError: it is refused.
         """
         state = connection.state
-        if state.is_trusted and (command.run is not None or command.name not in _ABOUT_USERS):
+        if state.is_trusted and (
+            command.run is not None
+            or not (command.name in _ABOUT_USERS or _executes_user_commands(command, state))
+        ):
             return True
         command.syntax.check_length(words)
         if "no_auth" in command.flags:
@@ -92,62 +94,59 @@ class Guard:
 
     def _admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
         state, name = connection.state, command.permission(words)[0]
+        clearance = connection.clearance
         has_users = self._parser.level >= USERS_LEVEL
         is_present = has_users and connection.has_present_users
         if is_present:
             self._logins.review(state, is_confirmed=True)
+            if state.is_revoked and connection.final_reply is None:
+                connection.final_reply = b""
         denial = self._denial(connection, command, words)
-        is_confirmed = state.login is None or state.user != ANONYMOUS or not has_users
+        # A request carries no password, so only this node can check a login that is not final.
+        is_final = state.login is None or state.login.is_final or not has_users
         if has_users and not is_present:
             is_of_cluster = command.run is not None or name in _OF_THE_CLUSTER
-            is_doubtful = denial is not None or not is_confirmed
-            needs_users = name in CHANGES or name in LOOKS or (is_of_cluster and is_doubtful)
+            is_doubtful = denial is not None or not is_final
+            needs_users = (
+                name in CHANGES
+                or name in LOOKS
+                or _executes_user_commands(command, state)
+                or (is_of_cluster and is_doubtful)
+            )
             if needs_users and not self._logins.is_stranger(state):
                 if self._waits(connection, self._limits.command_timeout_us, now):
                     return False
                 raise self._timed_out(is_write="write" in command.flags or name in CHANGES)
-            if (denial is not None or connection.has_changed_users) and self._waits_briefly(
+            if (denial is not None or clearance.has_changed_users) and self._waits_briefly(
                 connection, now
             ):
                 return False
         if denial is not None:
             raise self._noted(denial, connection, now)
-        connection.has_changed_users = name in CHANGES
-        state.is_trusted = (
-            is_confirmed and self._user(connection).id in self._known.users.unrestricted
-        )
-        if connection.has_changed_users:
-            self._prepare_change(connection)
+        state.is_trusted = is_final and self._user(connection).id in self._known.users.unrestricted
+        clearance.has_changed_users = name in CHANGES
+        if clearance.has_changed_users:  # the client has to see its own change
+            clearance.asked_for = clearance.present_for = 0
+            state.is_trusted = False
         return True
-
-    def _prepare_change(self, connection: Connection) -> None:
-        """Lets a client stay logged in when it sets the first password, and see its own change."""
-        state = connection.state
-        login = state.login or Login(DEFAULT_ID, DEFAULT_NAME, b"")
-        login.is_final = True
-        state.login, state.user, state.is_trusted = login, login.user, False
-        connection.has_present_users, connection.held_since = False, None
 
     def _admits_login(self, connection: Connection, words: Arguments, now: int) -> bool:
         if connection.state.transactions.queue is not None:
             return True  # it is only queued
-        guess = credentials_of(words)
+        guess, clearance = credentials_of(words), connection.clearance
+        needs_users = self._logins.is_stranger(connection.state)
         if guess is not None:
-            since = now if connection.login_since is None else connection.login_since
+            since = now if clearance.login_since is None else clearance.login_since
             earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
-            connection.login_since = since
+            clearance.login_since = since
             if now < earliest <= since + MAX_LOGIN_WAIT_US:
                 self._holds.hold(connection, earliest)
                 return False
-            connection.may_log_in = earliest <= now
-        needs_users = (
-            connection.may_log_in
-            if guess is not None
-            else self._logins.is_stranger(connection.state)
-        )
+            needs_users = earliest <= now
+            clearance.due_login = connection.request_number if needs_users else 0
         if needs_users and self._waits_briefly(connection, now):
             return False
-        connection.login_since = None
+        clearance.login_since = None
         return True
 
     # ------------------------------------------------------------------ waiting for the users
@@ -163,11 +162,12 @@ class Guard:
             or self._parser.level < USERS_LEVEL
         ):
             return False
-        since = now if connection.held_since is None else connection.held_since
-        connection.held_since = since
-        if now >= since + longest_us:
+        clearance = connection.clearance
+        if connection.request_number > clearance.asked_for:
+            clearance.asked_for, clearance.asked_at = connection.received, now
+        if now >= clearance.asked_at + longest_us:
             return False
-        self._holds.hold_for_users(connection, since + longest_us)
+        self._holds.hold_for_users(connection, clearance.asked_at + longest_us)
         return True
 
     def _timed_out(self, *, is_write: bool) -> CommandError:
@@ -185,7 +185,7 @@ class Guard:
 
     def _user(self, connection: Connection) -> User:
         login = connection.state.login
-        if login is not None and login.is_revoked:
+        if login is not None and login.is_wrong:
             raise NoLoginError
         return self._known.users.find(ANONYMOUS if login is None else login.user)
 
@@ -211,10 +211,20 @@ class Guard:
 
     def count_refusal(self, connection: Connection, now: int) -> None:
         """Holds a connection if it and others have caused too many errors."""
-        connection.refusals += 1
-        if connection.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
+        connection.clearance.refusals += 1
+        if connection.clearance.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
             return
         cost_us = _SECOND_US // REFUSALS_PER_S
-        self._refusals_until = max(self._refusals_until, now - _SECOND_US) + cost_us
-        if self._refusals_until > now:
-            self._holds.hold(connection, self._refusals_until)
+        is_stranger = self._logins.is_stranger(connection.state)
+        paid_at = max(self._paid_at[is_stranger], now - _SECOND_US) + cost_us
+        self._paid_at[is_stranger] = paid_at
+        if paid_at > now:
+            self._holds.hold(connection, paid_at)
+
+
+def _executes_user_commands(command: Command, state: ConnectionState) -> bool:
+    """Whether this is the `EXEC` of a transaction that logs in or shows users."""
+    queue = state.transactions.queue
+    if queue is None or command.name != "exec":
+        return False
+    return any(words[0] in (b"ACL", b"AUTH") for _, _, words in queue.local_calls)

@@ -46,7 +46,7 @@ class Holds:
         """Releases the connection that has waited for this read."""
         connection = self._held.get(-ticket)
         if connection is not None:
-            connection.has_present_users = True
+            connection.clearance.present_for = connection.clearance.asked_for
             self._release(connection)
 
     def deadline(self) -> int | None:

@@ -91,10 +91,10 @@ class Logins:
         guess, address = credentials_of(words), connection.addresses[0]
         if guess is None:
             return
-        if not connection.may_log_in and now < self.failed.earliest(address, guess, now):
+        is_due = connection.clearance.due_login == connection.request_number
+        if not is_due and now < self.failed.earliest(address, guess, now):
             text = "too many failed logins from this address: this one was not checked"
             raise CommandError(text, code="TRYAGAIN")
-        connection.may_log_in = False
         name, password = guess
         user = self.known.users.authenticate(name, password)
         if user is None:
@@ -116,19 +116,22 @@ class Logins:
         """Checks a login again by the known users. A final one ends only with its user.
 
         Args:
-            state: its login is revoked if it is wrong by now.
+            state: has the login.
             is_confirmed: whether the known users are the present ones.
         """
         login = state.login
-        if login is None:
+        if login is None or state.is_revoked:
             return
         if login.is_final:
-            login.is_revoked = login.user not in self.known.users.by_id
+            login.is_wrong = login.user not in self.known.users.by_id
             return
         user = self.known.users.authenticate(login.name, login.password)
-        if user is None or user.id != login.user:
-            login.is_revoked = True
-        elif is_confirmed:
+        login.is_wrong = user is None
+        login.is_confirmed = login.is_confirmed or is_confirmed
+        if user is None:
+            return
+        login.user = user.id
+        if login.is_confirmed:
             state.user = user.id
             login.is_final = user.passwords is not None or user.name != DEFAULT_NAME
 

@@ -34,6 +34,9 @@ def check_call(user: User, command: Command, words: Arguments, parser: Parser) -
         user.check(INTERNAL.commands[b"GET"], words)
     elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
         user.check(command, words)
+    if command.name == "quorate.ask":  # the other member may be behind
+        question = words[2:]
+        user.check(find_command(question, parser.level), question)
 
 
 def check_name(rule: str) -> None:

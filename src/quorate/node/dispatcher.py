@@ -1,0 +1,243 @@
+"""Decides where each parsed request of a client goes, once the `Guard` has admitted it.
+
+It joins an open transaction, is answered by this node alone, or goes to `PendingRequests`.
+"""
+
+from functools import partial
+
+from quorate.kv.definition import Command
+from quorate.kv.errors import CommandError
+from quorate.kv.keyspace import databases_at
+from quorate.kv.query import Query
+from quorate.kv.replies import Reply
+from quorate.node.acl_command import change_users
+from quorate.node.audit import audit_lines
+from quorate.node.client_memory import ClientMemory
+from quorate.node.commands import Parser, find_command
+from quorate.node.connection import Connection
+from quorate.node.connection_state import ConnectionState
+from quorate.node.debug import parse_sleep_us
+from quorate.node.guard import Guard
+from quorate.node.limits import NodeLimits
+from quorate.node.local_calls import LocalCalls
+from quorate.node.local_commands import LocalCommands
+from quorate.node.logins import MAX_LOGIN_BYTES
+from quorate.node.pending_requests import PendingRequests
+from quorate.node.ready import GatewayReady
+from quorate.node.request_sizes import pending_bytes
+from quorate.node.requests import Question, Request
+from quorate.node.transactions import QUEUED, Queue
+from quorate.replica.replica import Replica
+from quorate.wire.resp_reply import OK, encode_error
+
+_TOO_LARGE_FOR_STRANGERS = encode_error("NOAUTH", "Authentication required.")
+
+
+class Dispatcher:
+    """Handles the requests of all connections of one node. Its arguments are the gateway's parts.
+
+    Attributes:
+        killed: the ids of connections that the gateway has to end at once.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        commands: LocalCommands,
+        limits: NodeLimits,
+        *,
+        parser: Parser,
+        guard: Guard,
+        pending: PendingRequests,
+        memory: ClientMemory,
+        connections: dict[int, Connection],
+    ) -> None:
+        self.killed: list[int] = []
+        self._replica = replica
+        self._commands = commands
+        self._logins = commands.logins
+        self._limits = limits
+        self._parser = parser
+        self._guard = guard
+        self._pending = pending
+        self._memory = memory
+        self._connections = connections
+        self._local_calls: dict[int, LocalCalls] = {}  # by connection
+        self._sleep_us = 0
+        self._audit: list[str] = []
+
+    @property
+    def has_effects(self) -> bool:
+        """Whether commands have left work for the gateway or the driver."""
+        return bool(self.killed or self._audit) or self._sleep_us > 0
+
+    def hand_over(self, ready: GatewayReady) -> None:
+        """Gives the driver the time to sleep, and the lines for the node's log."""
+        if self._sleep_us:
+            ready.sleep_us, self._sleep_us = ready.sleep_us + self._sleep_us, 0
+        if self._audit:
+            ready.audit, self._audit = (*ready.audit, *self._audit), []
+
+    def forget(self, connection_id: int) -> None:
+        """Drops the local part of a transaction, because its client has disconnected."""
+        self._local_calls.pop(connection_id, None)
+
+    def read_requests(self, connection: Connection, now: int) -> None:
+        """Handles parsed requests, as many as the connection's limits allow."""
+        self._pending.begin_chunk()
+        while connection.unread and not connection.is_full:
+            words = connection.unread.popleft()
+            try:
+                self._read_request(connection, words, now)
+            except CommandError as error:
+                connection.answer(encode_error(error.code, error.text))
+                self._guard.count_refusal(connection, now)
+            else:
+                if connection.hold:
+                    connection.unread.appendleft(words)
+                    break
+                if not connection.state.is_trusted and self._logins.is_stranger(connection.state):
+                    self._guard.count_refusal(connection, now)  # such as `RESET` without end
+            if connection.state.muted_requests > 0:
+                connection.state.muted_requests -= 1
+        kept_bytes = connection.parser.kept_bytes + connection.state.transactions.size
+        if kept_bytes or connection.is_incomplete:
+            connection.is_incomplete = kept_bytes > 0
+            self._memory.set_incomplete(connection.id, kept_bytes, now)
+            is_large = kept_bytes > MAX_LOGIN_BYTES and not connection.unread
+            if is_large and self._logins.is_stranger(connection.state):
+                connection.final_reply = _TOO_LARGE_FOR_STRANGERS
+        final_reply = connection.final_reply
+        if final_reply is not None and not connection.unread and not connection.closing:
+            connection.answer(final_reply)
+            connection.closing = True
+
+    def _read_request(self, connection: Connection, arguments: list[bytes], now: int) -> None:
+        """Handles a request, unless the guard holds its connection."""
+        state = connection.state
+        queue = state.transactions.queue
+        if queue is not None and queue.takes(arguments):
+            self._queue(connection, arguments, now)
+            return
+        command = find_command(arguments, self._parser.level)
+        connection.command = command.name
+        if not (state.is_trusted and command.run is not None):
+            if not self._guard.admits(connection, command, arguments, now):
+                return
+            if command.name == "acl" and connection.clearance.has_changed_users:
+                self._change_users(connection, command, arguments, now)
+                return
+        size = pending_bytes(arguments)
+        request = self._parser.parse(command, arguments, state, size)
+        is_watch = False
+        if request is None and command.name in {"exec", "watch"}:
+            size += state.transactions.size
+            is_watch = command.name == "watch"
+            request = (
+                self._watch(arguments, state)
+                if is_watch
+                else state.transactions.take_write(state.user)
+            )
+            if request is not None and queue is not None and queue.has_local_part:
+                self._add_with_local_part(connection, request, queue, size=size, now=now)
+                return
+        if request is not None:
+            if request.returned is not None:
+                size += self._length(request.returned)
+            self._pending.add(connection, request, size=size, now=now)
+            if is_watch:  # what it finds belongs to the `EXEC` behind it
+                connection.awaited = connection.last_slot
+            elif type(request) is Question:
+                self._audit += audit_lines(connection, command, arguments)
+            return
+        connection.answer(self._execute_local(command, arguments, connection, now))
+
+    def _execute_local(
+        self, command: Command, arguments: list[bytes], connection: Connection, now: int
+    ) -> bytes:
+        """Executes a command about the connection or the node; returns the reply."""
+        if command.name == "debug":
+            longest_us = self._limits.debug_sleep_us
+            self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(arguments, longest_us))
+            return OK
+        answer = self._commands.execute(
+            command,
+            arguments,
+            connection,
+            now,
+            parser=self._parser,
+            clients=self._connections,
+        )
+        self.killed += answer.killed
+        if "admin" in command.flags:
+            self._audit += audit_lines(connection, command, arguments)
+        if answer.closes:
+            connection.unread.clear()
+            connection.closing = True
+        return answer.reply
+
+    def _add_with_local_part(
+        self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
+    ) -> None:
+        """Begins a transaction that `finish_transactions` has to complete."""
+        for query in (write.returned, *queue.lengths_in_other_databases()):
+            if query is not None:
+                size += self._length(query)
+        self._pending.begin_chunk()  # for a slot of its own
+        self._pending.add(connection, write, size=size, now=now)
+        slot = connection.last_slot
+        assert slot is not None
+        self._local_calls[connection.id] = LocalCalls(slot, queue)
+
+    def finish_transactions(self, now: int) -> None:
+        """Executes the local part of the transactions that have an outcome."""
+        if not self._local_calls:
+            return
+        for calls in [each for each in self._local_calls.values() if each.slot.reply is not None]:
+            connection = calls.slot.connection
+            del self._local_calls[connection.id]
+            execute = partial(self._execute_queued, connection, now)
+            calls.finish(execute, self._limits.connection_output_bytes)
+
+    def _execute_queued(self, connection: Connection, now: int, words: list[bytes]) -> bytes:
+        command = find_command(words, self._parser.level)
+        self._guard.check(connection, command, words, now)
+        return self._execute_local(command, words, connection, now)
+
+    def _watch(self, words: list[bytes], state: ConnectionState) -> Request | None:
+        """Returns the read of a `WATCH`; None if it is refused."""
+        level, transactions = self._parser.level, state.transactions
+        if level == 1 or transactions.queue is not None:
+            return None
+        return transactions.watch(state.chosen_database(databases_at(level)), words, state.user)
+
+    def _queue(self, connection: Connection, words: list[bytes], now: int) -> None:
+        """Adds a command to the open transaction."""
+        state = connection.state
+        transactions, size = state.transactions, pending_bytes(words)
+        try:
+            self._parser.check_transacted(words, state, transactions.size + size)
+        except CommandError:
+            transactions.abort()
+            raise
+        if self._guard.admits(connection, find_command(words, self._parser.level), words, now):
+            transactions.add(state.database, words, size)
+            connection.answer(QUEUED)
+
+    def _length(self, query: Query) -> int:
+        """Returns the length of the value that a write will answer with, as far as is known.
+
+        Its reply exists as soon as it is executed, unlike that of a read. So it counts from the
+        beginning, and a pipeline of such writes waits for its first replies.
+        """
+        length = self._replica.query(query)
+        return length if isinstance(length, int) else 0  # a value of another type
+
+    def _change_users(
+        self, connection: Connection, command: Command, words: list[bytes], now: int
+    ) -> None:
+        """Begins `ACL SETUSER` or `DELUSER`. Later requests are checked when it has its reply."""
+        write = change_users(words, connection.state, self._logins.known)
+        self._audit += audit_lines(connection, command, words)
+        self._pending.add(connection, write, size=pending_bytes(words), now=now)
+        connection.awaited = connection.last_slot
