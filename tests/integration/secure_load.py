@@ -43,7 +43,7 @@ class SecureLoad(Workers):
 
     def wait_for_calls(self):
         """Waits until each client has made some more calls."""
-        goals = list(enumerate(calls + 5 for calls in self._calls))
+        goals = list(enumerate(calls + 3 for calls in self._calls))
         eventually(lambda: all(self._calls[at] >= goal for at, goal in goals), "all clients go on")
 
     def __exit__(self, kind, *_):

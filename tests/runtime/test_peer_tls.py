@@ -140,6 +140,17 @@ async def test_a_refusal_of_a_client_changes_nothing(members, authority):
         assert not one.told_of_removal.is_set()
 
 
+async def test_a_password_at_the_wrong_port_is_not_logged(members, authority, caplog):
+    one = peer(ONE, members, authority, "prefer")
+    async with running(one):
+        reader, writer = await asyncio.open_connection(*place_of(one.address))
+        writer.write(b"*2\r\n$4\r\nauth\r\n$6\r\nsecret\r\n")
+        assert await reader.read() == b""
+        writer.close()
+    (line,) = caplog.messages
+    assert line.endswith("it sent the login of a client")
+
+
 async def test_a_revocation_ends_open_links(members, authority):
     one, two = peer(ONE, members, authority), peer(TWO, members, authority)
     async with running(one, two):

@@ -1,19 +1,24 @@
 """New connections to a port with TLS, until their handshake is over.
 
-A handshake takes as much processor time as a hundred commands, and any machine can ask for one. So
-handshakes get a share of the event loop's time, in which the addresses take turns. When too many
-are pending, the address with the most loses its oldest. A flood therefore mainly delays itself.
+A handshake takes milliseconds of processor time, and any machine can ask for one. So handshakes are
+computed in another thread, where OpenSSL runs without Python's lock. They get a share of one
+processor, in which the addresses take turns. When too many are pending, the address with the most
+loses its oldest. A flood therefore mainly delays itself.
 
 The first byte tells TLS from plain text. In the end the transport is handed to the port's protocol.
 """
 
 import asyncio
 import ssl
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, cast
 
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.connection_log import ConnectionLog
+from quorate.runtime.process_setup import report_failure
+from quorate.runtime.tcp import acknowledge_now
 from quorate.runtime.tls_session import RECORD_BYTES, TlsSession, describe_failure
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
@@ -21,14 +26,12 @@ TLS_TIMEOUT_S = 10.0
 """From the start of a connection to the end of its handshake."""
 MAX_HANDSHAKE_BYTES = 128 * 1024
 """The most that is read of a connection until then."""
-TIME_SHARE = 0.15
-"""The share of the event loop's time for the handshakes of one port."""
+TIME_SHARE = 0.5
+"""The share of one processor for the handshakes of one port."""
 MAX_CREDIT_US = 200_000
 """Unused time is saved up to this, so that a pool of connections opens at full speed."""
-MAX_DEBT_US = 10_000
-"""A step that overdraws the credit by more was interrupted by the system."""
-SLICE_US = 1000
-"""After this time, one pass of the event loop starts no further step of a handshake."""
+BATCH_STEPS = 8
+"""Steps of different handshakes that the thread gets at a time."""
 
 
 class Successor(Protocol):
@@ -64,11 +67,13 @@ class Handshakes:
         self.refusals = log
         self.buffer = memoryview(bytearray(RECORD_BYTES))
         self._limit = limit
+        self._is_closed = False
         self._pending = _ByHost()
         self._waiting = _ByHost()  # those with input
         self._credit_us = float(MAX_CREDIT_US)
         self._credited_at = monotonic_us()
-        self._next_slice: asyncio.Handle | None = None
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
+        self._working: asyncio.Task[None] | None = None
 
     def new_protocol(self) -> asyncio.BaseProtocol:
         """Returns the protocol for a new connection."""
@@ -78,11 +83,17 @@ class Handshakes:
         """Ends all pending connections."""
         while self._pending:
             self._pending.take_in_turn().abort()
+        if self._working is not None:
+            self._working.cancel()
+        self._thread.shutdown(wait=False)
+        self._is_closed = True
 
     def add(self, handshake: "_Handshake") -> None:
         """Counts a new connection, and makes room for it."""
         self._pending.add(handshake)
-        if len(self._pending) > self._limit:
+        if self._is_closed:
+            handshake.abort()
+        elif len(self._pending) > self._limit:
             reason = f"{self._limit} TLS handshakes are pending, the most from this address"
             self._pending.oldest_of_busiest().expire(reason)
 
@@ -94,22 +105,32 @@ class Handshakes:
     def enqueue(self, handshake: "_Handshake") -> None:
         """Has the next step of a handshake made in its turn."""
         self._waiting.add(handshake)
-        if self._next_slice is None:
-            self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+        if self._working is None or self._working.done():
+            self._working = asyncio.create_task(self._work())
+            self._working.add_done_callback(report_failure)
 
-    def _run_slice(self) -> None:
-        began = now = monotonic_us()
-        earned_us = (began - self._credited_at) * TIME_SHARE
-        credit_us = min(MAX_CREDIT_US, self._credit_us + earned_us)
-        while self._waiting and now - began < min(SLICE_US, credit_us):
-            self._waiting.take_in_turn().step()
+    async def _work(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._waiting:
+            count = min(BATCH_STEPS, len(self._waiting))
+            batch = [self._waiting.take_in_turn() for _ in range(count)]
+            used_us = await loop.run_in_executor(self._thread, _compute, batch)
+            for handshake in batch:
+                handshake.finish_step()
             now = monotonic_us()
-        self._credit_us, self._credited_at = max(-MAX_DEBT_US, credit_us - (now - began)), began
-        self._next_slice = None
-        if self._waiting:
-            pause_us = max(0.0, SLICE_US - self._credit_us) / TIME_SHARE
-            loop = asyncio.get_running_loop()
-            self._next_slice = loop.call_later(pause_us / 1e6, self._run_slice)
+            earned_us = (now - self._credited_at) * TIME_SHARE
+            self._credit_us = min(MAX_CREDIT_US, self._credit_us + earned_us) - used_us
+            self._credited_at = now
+            if self._credit_us < 0:
+                await asyncio.sleep(-self._credit_us / TIME_SHARE / 1e6)
+
+
+def _compute(batch: list["_Handshake"]) -> int:
+    """Returns the processor time that it took, in microseconds."""
+    began_ns = time.thread_time_ns()
+    for handshake in batch:
+        handshake.compute_step()
+    return (time.thread_time_ns() - began_ns) // 1000
 
 
 class _ByHost:
@@ -159,6 +180,9 @@ class _Handshake(asyncio.BufferedProtocol):
         self._input = b""
         self._read_bytes = 0
         self._is_refused = False
+        self._has_left = False
+        self._uses_tls = False
+        self._failure = ""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
@@ -166,7 +190,10 @@ class _Handshake(asyncio.BufferedProtocol):
         self._timer = asyncio.get_running_loop().call_later(
             TLS_TIMEOUT_S, self.expire, f"no TLS handshake within {TLS_TIMEOUT_S:g} s"
         )
-        self._owner.add(self)
+        if self.host:
+            self._owner.add(self)
+        else:  # it was reset before it was accepted
+            self.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
         return self._owner.buffer
@@ -178,25 +205,43 @@ class _Handshake(asyncio.BufferedProtocol):
         elif nbytes and not self._is_refused:
             self._input = self._owner.buffer[:nbytes].tobytes()
             self._transport.pause_reading()
-            self._owner.enqueue(self)
+            self._uses_tls = self._uses_tls or self._input.startswith(TLS_FIRST_BYTE)
+            if self._uses_tls:
+                self._owner.enqueue(self)
+            else:  # the protocol must not change in the middle of a read
+                asyncio.get_running_loop().call_soon(self._handle_plain_text)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         self._leave()
 
-    def step(self) -> None:
-        """Handles the input."""
+    def compute_step(self) -> None:
+        """Processes the input. Runs in the other thread, while the event loop leaves it alone."""
+        self._session = self._session or TlsSession(self._owner.context())
+        try:
+            self._session.shake_hands(self._input)
+        except ssl.SSLError as error:
+            self._failure = describe_failure(error)
+        self._input = b""
+
+    def finish_step(self) -> None:
+        """Sends what was computed."""
+        assert self._session is not None
         if self._transport.is_closing():
             return
-        if not self._may_be_plain:
-            self._shake_hands()
-        elif self._owner.plain_refusal is None:
+        if self._failure:
+            self._refuse(self._session.take_output(), self._failure)
+            return
+        # The last step has no answer, and Nagle's algorithm would delay the client's first command.
+        acknowledge_now(self._transport.get_extra_info("socket"))
+        self._transport.write(self._session.take_output())
+        if self._session.is_established:
             self._hand_over()
         else:
-            self._refuse(self._owner.plain_refusal, "it does not use TLS")
+            self._transport.resume_reading()
 
     def expire(self, reason: str) -> None:
         """Stops waiting for the handshake."""
-        if self._may_be_plain and self._owner.plain_refusal is None:
+        if not self._uses_tls and self._owner.plain_refusal is None:
             self._hand_over()  # a plain client may be silent for any time
             return
         if not self._is_refused:
@@ -208,23 +253,13 @@ class _Handshake(asyncio.BufferedProtocol):
         self._leave()
         self._transport.abort()
 
-    @property
-    def _may_be_plain(self) -> bool:
-        return self._session is None and not self._input.startswith(TLS_FIRST_BYTE)
-
-    def _shake_hands(self) -> None:
-        session = self._session = self._session or TlsSession(self._owner.context())
-        data, self._input = self._input, b""
-        try:
-            session.shake_hands(data)
-        except ssl.SSLError as error:
-            self._refuse(session.take_output(), describe_failure(error))
+    def _handle_plain_text(self) -> None:
+        if self._has_left or self._transport.is_closing():
             return
-        self._transport.write(session.take_output())
-        if session.is_established:
+        if self._owner.plain_refusal is None:
             self._hand_over()
         else:
-            self._transport.resume_reading()
+            self._refuse(self._owner.plain_refusal, "it does not use TLS")
 
     def _refuse(self, answer: bytes, reason: str) -> None:
         """Answers, and drops further input: closing with unread input could discard the answer."""
@@ -249,6 +284,7 @@ class _Handshake(asyncio.BufferedProtocol):
         successor.take_over(transport, self._input)
 
     def _leave(self) -> None:
+        self._has_left = True
         self._timer.cancel()
         self._owner.remove(self)
 

@@ -70,6 +70,12 @@ def keep_alive(
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, silence_ms)
 
 
+def acknowledge_now(connection: socket.socket) -> None:
+    """Has Linux acknowledge received data at once, not with an answer or after 40 ms."""
+    if sys.platform == "linux":
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
+
 class SentBytes:
     """Counts the sent and the acknowledged bytes of one connection."""
 

@@ -252,6 +252,8 @@ class PeerConnection:
         if not data.startswith(expected):
             if data.startswith(TLS_FIRST_BYTE):
                 raise FrameError("it uses TLS, and this node has no certificate (--tls-dir)")
+            if b"AUTH" in data[:32].upper():  # a password must not reach the log
+                raise FrameError("not a quorate server, it sent the login of a client")
             raise FrameError(f"not a quorate server, it sent {data[:32]!r}")
         self._missing_magic = self._missing_magic[len(expected) :]
         return data[len(expected) :]
