@@ -1,6 +1,6 @@
 """New connections to a port with TLS, until their handshake is over.
 
-A handshake takes milliseconds of processor time, and any machine can ask for one. So handshakes are
+A handshake can take milliseconds of computing, and any machine can ask for one. So handshakes are
 computed in another thread, where OpenSSL runs without Python's lock. They get a share of one
 processor, in which the addresses take turns. When too many are pending, the address with the most
 loses its oldest. A flood therefore mainly delays itself.

@@ -54,33 +54,27 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
             revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
             if expires := revocations.next_update_utc:
                 statuses.append(_status("revocations", revocations.issuer, files.crl, expires))
-    from_peers = _context(files, is_server=True)
-    from_clients = _context(files, is_server=True, verifies=authenticates_clients)
+    from_clients, from_peers = _context(files, is_server=True), _context(files, is_server=True)
     to_peers, as_client = _context(files, is_server=False), _context(files, is_server=False)
     to_peers.check_hostname = False
+    if not authenticates_clients:
+        from_clients.verify_mode = ssl.CERT_NONE
     own = _meet_itself(TlsSession(to_peers), TlsSession(from_peers), files)
     return TlsContexts(
         from_clients, from_peers, to_peers, as_client, own, frozenset(revoked), tuple(statuses)
     )
 
 
-def _context(files: TlsFiles, *, is_server: bool, verifies: bool = True) -> ssl.SSLContext:
+def _context(files: TlsFiles, *, is_server: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.verify_mode = ssl.CERT_REQUIRED
+    # An intermediate authority can be trusted without all else that its root has signed.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if is_server:
         context.num_tickets = 0
-    if verifies:  # with authorities, OpenSSL also verifies its own chain in each handshake
-        _load_authorities(context, files)
-    _load_key(context, files)
-    return context
-
-
-def _load_authorities(context: ssl.SSLContext, files: TlsFiles) -> None:
-    context.verify_mode = ssl.CERT_REQUIRED
-    # An intermediate authority can be trusted without all else that its root has signed.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if files.crl is not None:
         context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
     for path in filter(None, (files.ca, files.crl)):
@@ -88,6 +82,8 @@ def _load_authorities(context: ssl.SSLContext, files: TlsFiles) -> None:
             context.load_verify_locations(path)
         except OSError as error:
             raise CertificateError(f"cannot use {path}: {error.strerror}") from error
+    _load_key(context, files)
+    return context
 
 
 def _load_key(context: ssl.SSLContext, files: TlsFiles) -> None:
