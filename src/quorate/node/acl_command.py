@@ -15,7 +15,7 @@ from quorate.node.commands import Arguments, Parser, commands_at
 from quorate.node.connection_state import ConnectionState
 from quorate.node.known_users import KnownUsers
 from quorate.node.logins import Logins
-from quorate.node.permissions import WITHOUT_RULES, check_call, check_name
+from quorate.node.permissions import WITHOUT_RULES, check_call, check_name, has_unknown_subcommand
 from quorate.node.requests import Write, printable
 
 CHANGES = frozenset({"acl|deluser", "acl|setuser"})
@@ -158,7 +158,7 @@ def _dry_run(users: Users, name: bytes, words: Arguments, parser: Parser) -> Rep
     user, command = users.by_name.get(name), commands_at(parser.level).get(words[0].upper())
     if user is None:
         raise CommandError(f"User '{printable(name)}' not found")
-    if command is None:
+    if command is None or has_unknown_subcommand(command, words):
         raise CommandError(f"Command '{printable(words[0])}' not found")
     command.syntax.check_length(words)
     try:

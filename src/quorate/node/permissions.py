@@ -16,9 +16,17 @@ WITHOUT_RULES = frozenset(
 """What a Clerk needs. Every user may send these, and they are checked by what they contain."""
 
 
+def has_unknown_subcommand(command: Command, words: Arguments) -> bool:
+    return (
+        bool(command.subcommands)
+        and len(words) > 1
+        and command.permission(words)[0] == command.name
+    )
+
+
 def check_call(user: User, command: Command, words: Arguments, parser: Parser) -> None:
     """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is wrong."""
-    if command.subcommands and len(words) > 1 and command.permission(words)[0] == command.name:
+    if has_unknown_subcommand(command, words):
         raise CommandError(
             f"unknown subcommand '{printable(words[1])}'. Try {command.name.upper()} HELP."
         )
