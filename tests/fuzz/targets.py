@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
-from tests.fuzz import disk_targets, node_targets, wire_targets
+from tests.fuzz import disk_targets, node_targets, user_targets, wire_targets
 from tests.fuzz.wire_targets import MINE, THEIRS
 from tests.node.cluster import Cluster
 
@@ -105,4 +105,8 @@ TARGETS = {
     "client": Target(node_targets.client, REQUESTS),
     "forwarded": Target(node_targets.forwarded),
     "peer": Target(node_targets.peer),
+    "rules": Target(user_targets.rules, user_targets.RULES),
+    "logins": Target(user_targets.logins, user_targets.LOGINS),
+    "user_changes": Target(user_targets.user_changes),
+    "users_file": Target(user_targets.users_file),
 }

@@ -50,7 +50,9 @@ def inputs_for(target: Target) -> st.SearchStrategy[bytes]:
 def run_in_time(name: str, data: bytes) -> None:
     begun = time.process_time()
     TARGETS[name].run(data)
-    bound = PROCESSOR_OF_NODES_S if name in {"client", "forwarded", "peer"} else PROCESSOR_S
+    bound = (
+        PROCESSOR_OF_NODES_S if name in {"client", "forwarded", "logins", "peer"} else PROCESSOR_S
+    )
     assert time.process_time() - begun < bound
 
 

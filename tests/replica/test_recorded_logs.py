@@ -34,7 +34,7 @@ def restarted(state):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("settings", SETTINGS)
-@pytest.mark.parametrize("level", [1, 2, 3])
+@pytest.mark.parametrize("level", [1, 2, 3, 4])
 def test_log_gives_the_same_digests(level, settings, restarts):
     state = new_state(*SETTINGS[settings])
     for step in load(level, settings):

@@ -85,7 +85,7 @@ class KeyValueMachine:
         keyspace = self._keyspace
         try:
             decoded = decode_write(command)
-        except msgspec.DecodeError:
+        except (msgspec.DecodeError, UnicodeDecodeError):
             return level1.MALFORMED  # not the decoder's text, which may differ between its versions
         if (
             isinstance(decoded, level1.Put)

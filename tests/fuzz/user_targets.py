@@ -1,0 +1,126 @@
+"""Targets for users: rules, logins, changes as entries of the log, and the copy on the disk."""
+
+from __future__ import annotations
+
+import msgspec
+from tests.fuzz.choices import Choices
+from tests.fuzz.node_targets import check_is_served
+from tests.fuzz.wire_targets import pieces_of
+from tests.node.cluster import SECOND, Cluster
+
+from quorate.codec import crc32c
+from quorate.codec.errors import DecodeError
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.replies import ErrorReply
+from quorate.kv.requests import Request, Transaction, decode_reply, encode_request
+from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
+from quorate.kv.users import FIRST_USERS, USERS_LEVEL, hash_password
+from quorate.storage.users_file import FILE_NAME, load_users, save_users
+from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.wire.resp_client import encode_command
+
+RULES = (
+    b"on >pw ~app:* %R~[a-c]?\\* &news +@all -@dangerous +client|kill ",
+    b"off nopass (+set +select|0 %W~*k*) allkeys -@all +get ",
+    b"reset #%b <pw clearselectors allchannels " % hash_password(b"pw"),
+)
+LOGINS = (
+    b"AUTH wrong\r\nSET k v\r\nGET hidden\r\n",
+    encode_command("HELLO", 3, "AUTH", "app", "pw", "SETNAME", "me") + b"MGET app:k hidden\r\n",
+    b"AUTH app pw\r\nMULTI\r\nAUTH default x\r\nGET app:k\r\nEXEC\r\nRESET\r\nDEL hidden\r\n",
+    b"AUTH app pw\r\nQUORATE.SESSION\r\nONCE 9 1 1 DEL hidden\r\nQUORATE.EXEC 0 2 GET hidden\r\n",
+    b"AUTH app pw\r\nCOPY hidden app:k\r\nGET app:k\r\nACL SETUSER app ~*\r\n",
+)
+_PASSWORD = b"no fuzzer finds this by its hash"
+_HIDDEN = b"a value that only the administrator may read"
+
+
+def _execute(cluster, client, *words):
+    client.send(*words)
+    cluster.settle()
+    (reply,) = client.take_replies()
+    return reply
+
+
+def rules(data: bytes) -> None:
+    """Any rules are refused as a whole, or make a user that can be shown and checked."""
+    cluster = Cluster(1)
+    admin = cluster.run_until_led().connect()
+    is_accepted = _execute(cluster, admin, "ACL", "SETUSER", "u", *data.split(b" ")) == b"OK"
+    assert len(_execute(cluster, admin, "ACL", "LIST")) == 1 + is_accepted
+    _execute(cluster, admin, "ACL", "SETUSER", "u", "+copy")
+    assert isinstance(_execute(cluster, admin, "ACL", "DRYRUN", "u", "COPY", "app:k", data), bytes)
+    assert all(line.isprintable() for line in cluster.leader.audit)
+
+
+def logins(data: bytes) -> None:
+    """Without the administrator's password, no input reads or changes its key, or the users."""
+    cluster = Cluster(1, admin_password=_PASSWORD)
+    server = cluster.run_until_led()
+    admin, other = server.connect("admin:1"), server.connect("other:1")
+    _execute(cluster, admin, "AUTH", _PASSWORD)
+    _execute(cluster, admin, "SET", "hidden", _HIDDEN)
+    _execute(cluster, admin, *b"ACL SETUSER app on >pw ~app:* +@all -@dangerous".split())
+    users = _execute(cluster, admin, "ACL", "LIST")
+    other.send_raw(*pieces_of(data))
+    cluster.run(5 * SECOND)
+    assert _HIDDEN not in other.take()
+    assert _execute(cluster, admin, "GET", "hidden") == _HIDDEN
+    assert _execute(cluster, admin, "ACL", "LIST") == users
+    assert isinstance(_execute(cluster, admin, "ACL", "LOG"), list)
+    check_is_served(cluster, admin)
+
+
+def user_changes(data: bytes) -> None:
+    """Any entry has a reply, changes no user if it fails, and leaves a state for a snapshot."""
+    choices, machine, copy = Choices(data), KeyValueMachine(), KeyValueMachine()
+    for index in range(1, 9):
+        machine.enter(index=index, date_ms=0, level=USERS_LEVEL)
+        before, write = machine.users, encode_request(_some_write(choices))
+        reply = decode_reply(machine.apply(choices.edited(write) if choices.below(3) else write))
+        assert machine.users is before or not isinstance(reply, ErrorReply)
+    copy.enter(index=8, date_ms=0, level=USERS_LEVEL)
+    for section in filter(None, machine.snapshot()):
+        copy.restore(section)
+    assert copy.digest() == machine.digest()
+
+
+def _some_write(choices: Choices) -> msgspec.Struct:
+    user, name = choices.pick(("0", "", "1", "x")), choices.pick((b"app", b"default", b"\xff", b""))
+    valid = choices.pick(RULES)
+    words = [b"SET", b"app:k", b"v", b"GET"][: choices.below(5)]
+    return choices.pick(
+        (
+            SetUser(user, name, prepare_rules(valid.split())),
+            SetUser(user, name, choices.edited(valid).split(b" ")),
+            DeleteUsers(user, [name]),
+            SetAdmin(name, resets=bool(user)),
+            Request(0, user, words),
+            Transaction(user, [], [(0, words)]),
+        )
+    )
+
+
+def users_file(data: bytes) -> None:
+    """Damage is noticed. With a checksum that fits it, the file is refused or can be used."""
+    choices, disk = Choices(data), MemoryDisk()
+    change = SetUser("", b"app", prepare_rules(choices.pick(RULES).split()))
+    users, _ = apply_change(FIRST_USERS, change)
+    save_users(disk, users)
+    is_sealed = choices.below(2)
+    content = choices.edited(disk.open(FILE_NAME).read_all())
+    if is_sealed:
+        content = crc32c.value(content[4:]).to_bytes(4) + content[4:]
+    disk.remove(FILE_NAME)
+    disk.create(FILE_NAME).write_at(0, content)
+    try:
+        loaded = load_users(disk)
+    except DecodeError:
+        return
+    assert loaded is not None
+    assert is_sealed or loaded == users
+    loaded.authenticate(b"app", b"pw")
+    for user in loaded.by_id.values():
+        for selector in user.selectors:
+            selector.allows_command("get", ["read"], b"")
+            selector.allows_key(b"app:k", 0)
