@@ -19,6 +19,7 @@ from tests.faults import (
     snapshot_plants,
     storage_plants,
     transaction_plants,
+    user_plants,
 )
 from tests.faults.seeds import SEEDS
 from tests.raft import churn
@@ -84,6 +85,10 @@ def simulate_churn(seed):
 
 def simulate_upgrade(seed):
     World(draw_options(seed, seconds=6, upgrade=True)).run()
+
+
+def simulate_users(seed):
+    World(RunOptions(seed=seed, seconds=6, tempo=3, users=True)).run()
 
 
 def simulate_swarm(seed):
@@ -204,6 +209,13 @@ CHURN = {
 }
 
 NOT_SERIALIZABLE = "came before the next|have replaced"
+
+USERS = {
+    user_plants.only_the_receiving_node_checks: "was forbidden from",
+    user_plants.login_without_read_index: "was forbidden from",
+    user_plants.refusal_without_read_index: "was allowed from",
+    user_plants.snapshot_lacks_users: f"was (allowed|forbidden) from|{STATE}",
+}
 
 UPGRADE = {
     level_plants.keys_expire_by_own_clock: STATE,
@@ -336,6 +348,7 @@ def _bugs():
         ("simulation", simulate, SIMULATION),
         ("churn", simulate_churn, CHURN),
         ("upgrade", simulate_upgrade, UPGRADE),
+        ("users", simulate_users, USERS),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("cores", simulate_cores, CORES),
     ):

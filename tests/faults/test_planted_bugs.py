@@ -24,6 +24,7 @@ QUICK = {
     "simulation/reads_before_first_commit",
     "simulation/snapshot_lacks_sessions",
     "upgrade/keys_expire_by_own_clock",
+    "users/only_the_receiving_node_checks",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",

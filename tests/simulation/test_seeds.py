@@ -86,3 +86,19 @@ def test_random_runs_with_upgrades_pass(first_seed):
     assert counts["expiring keys read"] >= 10 * SEEDS
     assert counts["transactions"] >= 50 * SEEDS
     assert counts["end all leadership"] >= SEEDS // 5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "first_seed",
+    [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1 + SEEDS, 301, SEEDS))],
+)
+def test_random_runs_with_users_pass(first_seed):
+    counts = Counter()
+    for seed in range(first_seed, first_seed + SEEDS):
+        options = draw_options(seed, seconds=6, tempo=3, users=True)
+        print(f"replay it with: {options.command}")
+        counts.update(World(options).run().happened)
+    for name in ("changes", "OK", "NOPERM", "NOAUTH", "WRONGPASS"):
+        assert counts[f"users: {name}"] >= SEEDS, name
+    assert counts["users: first passwords"] >= 1

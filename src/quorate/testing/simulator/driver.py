@@ -8,6 +8,7 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 from typing import Protocol
 
 from quorate.node.node import Node
@@ -101,6 +102,7 @@ class SimulatedDriver:
         self._is_batching = False
         self._cleaning_is_due = False
         self._timer = 0
+        self._hosts = count()
         self._streams: dict[int, Stream] = {}
         self._connections: dict[Stream, int] = {}
 
@@ -117,7 +119,8 @@ class SimulatedDriver:
         self._process.do(act)
 
     def open_stream(self, stream: Stream) -> None:
-        connection = self._node.gateway.open_connection()
+        # A host for each connection, so that failed logins slow down no other client.
+        connection = self._node.gateway.open_connection((f"client-{next(self._hosts)}:1", ""))
         self._streams[connection] = stream
         self._connections[stream] = connection
         self.schedule_turn()
@@ -197,10 +200,12 @@ class SimulatedDriver:
             self._write(ready.write)
 
     def _serve_clients(self, ready: GatewayReady) -> None:
+        if ready.users is not None:
+            self._store.remember_users(ready.users)
         for connection, data in ready.replies:
             if connection in self._streams:
                 self._streams[connection].send_to_client(data)
-        for connection in ready.closing + ready.broken + ready.evicted:
+        for connection in ready.closing + ready.broken + ready.evicted + ready.killed:
             if connection in self._streams:
                 self._streams[connection].close()
 

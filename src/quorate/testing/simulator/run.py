@@ -17,6 +17,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         churn: an operator changes the members, servers exchange hellos, and disks are lost.
         upgrade: servers learn a later level one after the other, and keys expire. All servers may
             be down for a while, and wall clocks lie; no other clock is faulty.
+        users: users, their passwords and their rules change while their clients work.
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
         without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
@@ -27,6 +28,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     seconds: int = 8
     churn: bool = False
     upgrade: bool = False
+    users: bool = False
     tempo: int = 1
     without: tuple[str, ...] = ()
 
@@ -58,7 +60,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         """The command that replays the run."""
         words = [f"quorate swarm --first-seed {self.seed} --seconds {self.seconds}"]
         words.append("--churn" if self.churn else "--no-churn")
-        words += ["--upgrade"] * self.upgrade
+        words.append("--upgrade" if self.upgrade else "--no-upgrade")
+        words += ["--users"] * self.users
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)
@@ -74,6 +77,7 @@ def draw_options(
     seconds: int,
     churn: bool | None = None,
     upgrade: bool | None = None,
+    users: bool = False,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
@@ -85,6 +89,7 @@ def draw_options(
         seconds=seconds,
         churn=drawn_churn if churn is None else churn,
         upgrade=rng.random() < _UPGRADES if upgrade is None else upgrade,
+        users=users,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,
     )

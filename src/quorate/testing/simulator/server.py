@@ -175,6 +175,7 @@ class SimulatedServer:
                 started_ms=self.date_ms,
             ),
             raft_state_bytes=self._store.raft_state_bytes,
+            users=self._store.users,
         )
         self._driver = SimulatedDriver(
             self.node,

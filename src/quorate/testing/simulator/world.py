@@ -21,6 +21,7 @@ from quorate.testing.checker.transactions import (
     NotSerializableError,
     check_transactions,
 )
+from quorate.testing.simulator.admin_logins import AdminLogins
 from quorate.testing.simulator.clients import (
     LARGE_VALUE_PAUSE_US,
     LARGEST_VALUE_BYTES,
@@ -50,6 +51,7 @@ from quorate.testing.simulator.operator import Operator
 from quorate.testing.simulator.recorder import Recorder
 from quorate.testing.simulator.run import Report, RunOptions
 from quorate.testing.simulator.scheduler import Scheduler, Trace
+from quorate.testing.simulator.scripted_client import ScriptedClient
 from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.settings import ClientSettings
 from quorate.testing.simulator.snapshot_jobs import AppliedState
@@ -57,6 +59,8 @@ from quorate.testing.simulator.stream import Stream, StreamClient
 from quorate.testing.simulator.tolerance import Tolerance
 from quorate.testing.simulator.transaction_client import TRANSACTED_KEYS, TransactionClient
 from quorate.testing.simulator.upgrade import Upgrade
+from quorate.testing.simulator.user_history import GUARDED_KEYS
+from quorate.testing.simulator.user_scripts import UserScripts
 
 SECOND_US = 1_000_000
 HEALING_US = 30 * SECOND_US
@@ -79,6 +83,7 @@ _TRANSACTING = 3
 _TRANSACTION_PAUSE_US = 60_000
 _CROWDS = (0.0, 0.0, 0.3)
 """The share of rounds in which thousands of keys expire at once, by frequency."""
+_VISITORS = 4
 _OPERATOR = "operator"
 
 
@@ -109,7 +114,10 @@ class World:
         self._running = [server for server in self._servers.values() if server.founders]
         self._invariants = Invariants(self._running)
         self._dates = Dates(self._scheduler, self._running)
+        self._logins = AdminLogins(self._server_at, self._connect)
+        self._dial = self._logins.dial if options.users else self._connect
         self._clients = self._build_clients()
+        self._users = self._build_users()
         self._operator = self._build_operator()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
@@ -272,6 +280,22 @@ class World:
             may_lie=not self._options.churn,
         )
 
+    def _build_users(self) -> UserScripts | None:
+        if not self._options.users:
+            return None
+        rng = random.Random(f"users of {self._options.seed}")
+        users = UserScripts(self._logins, self._scheduler, rng)
+        visitors = {f"visitor-{number}": users.visit for number in range(_VISITORS)}
+        for name, script in [("administrator", users.administer), *visitors.items()]:
+            self._clients[name] = ScriptedClient(
+                script,
+                servers=[_address(node) for node in self._servers],
+                dial=self._connect,
+                scheduler=self._scheduler,
+                rng=rng,
+            )
+        return users
+
     def _can_spare(self, server: SimulatedServer) -> bool:
         """Whether the cluster can do without the data of a server."""
         if self._operator is None:
@@ -340,9 +364,11 @@ class World:
             settings=settings,
         )
 
-    def _dial(self, address: str, client: StreamClient) -> Stream:
-        server = self._servers[NodeId(int(address.rpartition(":")[2]))]
-        return Stream(self._scheduler, self._network, server, client)
+    def _connect(self, address: str, client: StreamClient) -> Stream:
+        return Stream(self._scheduler, self._network, self._server_at(address), client)
+
+    def _server_at(self, address: str) -> SimulatedServer:
+        return self._servers[NodeId(int(address.rpartition(":")[2]))]
 
     # ------------------------------------------------------------------ while faults happen
 
@@ -454,6 +480,10 @@ class World:
         keys = len(self._history.keys) + _LARGE_KEYS + len(TRANSACTED_KEYS)
         if self._expiring is not None:
             keys += 2 * self._expiring.sent  # a key has a deadline, and its reply may be kept
+        if self._users is not None:
+            keys += self._users.memory_in_keys
+            values = [self._value(key.encode()) for key in GUARDED_KEYS]
+            self._users.history.check_values(b"".join(values))
         for server in self._members():
             assert server.node is not None
             state = server.node.state
@@ -492,6 +522,9 @@ class World:
         if self._expiring is not None:
             happened["expiring keys read"] = self._expiring.checked
             happened["transactions"] = len(self._transactions)
+        if self._users is not None:
+            counts = self._users.history.counts
+            happened.update({f"users: {name}": count for name, count in counts.items()})
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._servers.values()
         )
@@ -525,7 +558,7 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
-    names = r"(clerk|plain|reader|transactions)-\d|large-values|expiring"
+    names = r"(clerk|plain|reader|transactions|visitor)-\d|administrator|large-values|expiring"
     return re.fullmatch(names, name) is not None
 
 

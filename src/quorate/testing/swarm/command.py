@@ -40,6 +40,7 @@ _MAX_SHRUNK = 3
     default=None,
     help="Whether servers learn a later level, and keys expire.  [default: drawn from the seed]",
 )
+@click.option("--users", is_flag=True, help="Users change while their clients work.")
 @click.option(
     "--tempo",
     type=WholeNumber(min=1),
@@ -65,6 +66,7 @@ def swarm(
     seconds: int,
     churn: bool | None,
     upgrade: bool | None,
+    users: bool,
     tempo: int | None,
     without: tuple[str, ...],
     page: Path | None,
@@ -78,7 +80,13 @@ def swarm(
     _check_names(without)
     runs = [
         draw_options(
-            seed, seconds=seconds, churn=churn, upgrade=upgrade, tempo=tempo, without=without
+            seed,
+            seconds=seconds,
+            churn=churn,
+            upgrade=upgrade,
+            users=users,
+            tempo=tempo,
+            without=without,
         )
         for seed in range(first_seed, first_seed + seeds)
     ]

@@ -1,0 +1,39 @@
+"""Planted bugs of users and permissions."""
+
+from quorate.kv import sections
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.users import FIRST_USERS
+from quorate.node.guard import Guard
+from quorate.node.logins import Logins
+
+
+def only_the_receiving_node_checks(patches):
+    """Nothing is checked where a command takes effect."""
+    patches.setattr(KeyValueMachine, "_must_check", lambda _self, _user: False)
+
+
+def login_without_read_index(patches):
+    """A login is final by the users that its node happens to know."""
+    review = Logins.review
+    patches.setattr(Guard, "_admits_login", lambda *_: True)
+    patches.setattr(
+        Logins, "review", lambda self, state, **_: review(self, state, is_confirmed=True)
+    )
+
+
+def refusal_without_read_index(patches):
+    """A node refuses a command by the users that it happens to know."""
+    admits = Guard._admits
+
+    def check_first(self, *call):
+        self.check(*call)
+        return admits(self, *call)
+
+    patches.setattr(Guard, "_admits", check_first)
+
+
+def snapshot_lacks_users(patches):
+    """Digests lack them too, so that the clients or the data have to show it."""
+    snapshot, digest = sections.snapshot, sections.digest
+    patches.setattr(sections, "snapshot", lambda keyspace, _: snapshot(keyspace, FIRST_USERS))
+    patches.setattr(sections, "digest", lambda keyspace, _: digest(keyspace, FIRST_USERS))
