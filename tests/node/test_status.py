@@ -82,6 +82,8 @@ def test_the_status_of_each_node(cluster):
         cluster.run(SECOND)  # followers learn from the next heartbeat what is committed
     for server in cluster.up:
         assert status(cluster, server) == {
+            "tls_mode": "off",
+            "certificates": [],
             "id": server.me,
             "role": "leader" if server is leader else "follower",
             "term": 1,

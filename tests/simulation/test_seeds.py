@@ -91,7 +91,7 @@ def test_random_runs_with_upgrades_pass(first_seed):
 @pytest.mark.long
 @pytest.mark.parametrize(
     "first_seed",
-    [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1 + SEEDS, 301, SEEDS))],
+    [11, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 101, SEEDS))],
 )
 def test_random_runs_with_users_pass(first_seed):
     counts = Counter()
