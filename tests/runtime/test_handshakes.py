@@ -2,13 +2,12 @@
 
 import asyncio
 import contextlib
-import ssl
 
 import pytest
+import uvloop
 from tests.runtime.event_loops import stepped
 
-from quorate.runtime.access import Access, client_context
-from quorate.runtime.ask import ask
+from quorate.runtime.access import client_context
 from quorate.runtime.authority import Authority
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.handshakes import TLS_TIMEOUT_S, Handshakes
@@ -96,22 +95,10 @@ async def test_plain_text(authority, plain_refusal, answer):
         assert await reader.read() == answer
 
 
-async def test_an_abort_right_after_a_handshake_ends_no_node(authority):
-    """A question to another node may time out at that moment."""
-    loop, reports = asyncio.get_running_loop(), []
-    loop.set_exception_handler(lambda _, context: reports.append(context))
-
-    class Cancelling(ssl.SSLObject):
-        def do_handshake(self):
-            super().do_handshake()
-            asking.cancel()
-
-    access = Access(tls=client_context(authority.ca))
-    access.tls.sslobject_class = Cancelling
-    async with port(authority) as connect:
-        _, plain = await connect()
-        server = f"{HERE}:{plain.get_extra_info('peername')[1]}"
-        asking = asyncio.create_task(ask(server, b"PING", timeout_s=600, access=access))
-        await asyncio.wait([asking])
-        await connect()
-    assert not any(map(fatal_error, reports))
+async def test_an_error_in_the_tls_of_the_event_loop_ends_no_node(authority):
+    """This was reported for one in a thousand questions that timed out near their handshake."""
+    loop, tls = asyncio.get_running_loop(), client_context(authority.ca)
+    error = RuntimeError("the handler is closed")
+    protocol = uvloop.loop.SSLProtocol(loop, asyncio.Protocol(), tls, None, server_hostname=HERE)
+    assert fatal_error({"exception": error, "protocol": protocol}) is None
+    assert fatal_error({"exception": error, "protocol": Greeter(None)}) is error

@@ -23,7 +23,7 @@ from collections.abc import Callable, Sequence
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.access import Access
-from quorate.runtime.ask import AccessRefusedError, NoAnswerError, read_status
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError, read_status
 from quorate.runtime.environment import ServerEnvironment
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import has_identity
@@ -126,9 +126,8 @@ async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> 
     try:
         status = await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
     except NoAnswerError as error:
-        # Without a leader, or after many failures, a wrong password gets another error reply.
-        has_replied = error.__cause__ is None
-        if isinstance(error, AccessRefusedError) or (access.login and has_replied):
+        # Without a leader, or after many failures, a wrong password is not checked.
+        if isinstance(error, AccessRefusedError | UncheckedLoginError):
             refusals[server] = str(error)
         elif isinstance(error.__cause__, ConnectionRefusedError):  # silence may be a slowed login
             refusals.pop(server, None)
