@@ -87,8 +87,12 @@ def test_clocks_that_disagree(cluster):
     assert ask(cluster, "TTL", "k") == pytest.approx(1800, abs=5)
 
 
-def test_majority_that_agrees_only_later(cluster):
-    """After an outage, the server with the wrong clock is back before the last one."""
+@pytest.mark.parametrize("later_leaders", [0, 1, 2])
+def test_majority_that_agrees_only_later(cluster, later_leaders):
+    """After an outage, the server with the wrong clock is back before the last one.
+
+    A successor of the first leader got its time, and did not know that the date was missing.
+    """
     ask(cluster, "SET", "short", "v", "EX", "1800")
     ask(cluster, "SET", "long", "v", "EX", "7200")
     cluster.clock_errors_ms[2] = -10_000_000
@@ -99,11 +103,14 @@ def test_majority_that_agrees_only_later(cluster):
     cluster.restart(cluster[2])
     cluster.run_until_led()
     cluster.run(5 * SECOND)
+    for _ in range(later_leaders):
+        assert cluster.leader.node.transfer_leadership(cluster.now)
+        cluster.run(SECOND)
     assert ask(cluster, "GET", "short") == b"v"
     cluster.restart(cluster[3])
     cluster.run(SECOND)
     assert ask(cluster, "GET", "short") is None
-    assert ask(cluster, "TTL", "long") == pytest.approx(3600, abs=10)
+    assert ask(cluster, "TTL", "long") == pytest.approx(3600, abs=12)
 
 
 def test_date_never_goes_back(cluster):

@@ -12,7 +12,7 @@ from mypy_extensions import mypyc_attr
 from quorate.raft.commitment import advanced_commit_index
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.deadlines import earliest
-from quorate.raft.entry import Entry, EntryKind, encode_date
+from quorate.raft.entry import NO_DATE, Entry, EntryKind, encode_date
 from quorate.raft.leader import Leader
 from quorate.raft.messages import (
     AppendEntries,
@@ -223,6 +223,7 @@ class Raft(ServerState):
         If there was no leader for a while, the next one tells it with its first entry; or with
         another one, if a majority agrees only later.
         """
+        self._uses_dates = True
         self._date_at_zero_ms = None if date_ms is None else date_ms - now // 1000
         role = self._role
         if date_ms is not None and isinstance(role, Leader) and role.lacks_date:
@@ -451,7 +452,7 @@ class Raft(ServerState):
         )
         self._role = leader
         if self._settings.no_op:
-            date = b""
+            date = NO_DATE if leader.lacks_date and self._uses_dates else b""
             if leader.lacks_date and self._date_at_zero_ms is not None:
                 leader.lacks_date = False
                 date = encode_date(self._date_at_zero_ms + self._now // 1000)

@@ -65,6 +65,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return size if self.configuration is None else size + self.configuration.size
 
 
+NO_DATE = b"\0"
+"""In the first entry of a term: cluster time has stood still, and the date is not known yet."""
+
+
 def encode_date(date_ms: int) -> bytes:
     """Encodes the date in the first entry of a term, in milliseconds since 1970."""
     return date_ms.to_bytes(8)

@@ -73,7 +73,7 @@ class Leader:
         self._persistence = persistence
         self._outbox = outbox
         self._elected_at = now
-        self.lacks_date = time_ms == 0
+        self.lacks_date = time_ms == 0 or persistence.log.lacks_date
         self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
         self._wanted_index = 0
         self._spares = Spares(settings.spare_delay_us)

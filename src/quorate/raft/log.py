@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from quorate.raft.configuration import Configuration
-from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry
+from quorate.raft.entry import ENTRY_HEADER_BYTES, NO_DATE, Entry, EntryKind
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
 
 _term_of = attrgetter("term")
@@ -107,6 +107,18 @@ class RaftLog:
         """Returns the last index whose entry has this term; None if the log knows none."""
         index = self.start.index + bisect_right(self._entries, term, key=_term_of)
         return index if self.term_at(index) == term else None
+
+    @property
+    def lacks_date(self) -> bool:
+        """Whether its last term began with `NO_DATE`, and no entry has told the date since."""
+        if self.last_index < self.first_index:
+            return False
+        first = self.first_index_of_term_at(self.last_index)
+        (entry,) = self.slice(first, first)
+        if entry.kind is not EntryKind.NO_OP or entry.data != NO_DATE:
+            return False
+        later = self.slice(first, self.last_index)[1:]
+        return not any(each.kind is EntryKind.NO_OP and each.data for each in later)
 
     def is_up_to_date(self, *, last_log_index: int, last_log_term: int) -> bool:
         """Whether a candidate's log is at least as up-to-date as this one (Raft §5.4.1)."""

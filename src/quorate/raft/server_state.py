@@ -69,6 +69,7 @@ class ServerState:
         self._acceptance = Acceptance(self._persistence, self._outbox)
         self._votes = Votes(self._persistence, self._outbox)
         self._clock = ClusterClock()
+        self._uses_dates = False
         self._date_at_zero_ms: int | None = None
         self._remote = RemoteCalls(self._outbox, settings)
         self._incoming = IncomingSnapshot()
