@@ -165,7 +165,7 @@ class PeerProtocol(asyncio.Protocol):
         try:
             if tls.is_established:
                 return tls.decrypt(data)
-            tls.shake_hands(data)
+            is_over = tls.shake_hands(data)
         except ssl.SSLError as error:
             self._transport.write(tls.take_output())
             self.is_refused = self.peer is None
@@ -176,7 +176,7 @@ class PeerProtocol(asyncio.Protocol):
             return None
         self._transport.write(tls.take_output())
         assert self.mine.to is not None
-        if tls.is_established and self._verify(self.mine.to):
+        if is_over and self._verify(self.mine.to):
             self._made_at = monotonic_us()
             self._write(self._connection.greet())
         return None

@@ -46,14 +46,15 @@ class TlsSession:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, is_server, server_hostname)
         self._bytes_without_data = 0
 
-    def shake_hands(self, data: bytes) -> None:
-        """Goes on with the handshake. Data behind its end waits for the next `decrypt`."""
+    def shake_hands(self, data: bytes) -> bool:
+        """Goes on with the handshake; returns `is_established`. Later data waits for `decrypt`."""
         self._incoming.write(data)
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
-            return
+            return False
         self.is_established = True
+        return True
 
     def take_output(self) -> bytes:
         """Returns the next bytes of the handshake, or the alert that tells of an error."""
