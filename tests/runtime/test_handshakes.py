@@ -2,17 +2,17 @@
 
 import asyncio
 import contextlib
+import socket
 
 import pytest
-import uvloop
 from tests.runtime.event_loops import stepped
 
-from quorate.runtime.access import client_context
+from quorate.runtime.access import Access, client_context
+from quorate.runtime.ask import NoAnswerError, UncheckedLoginError, ask
 from quorate.runtime.authority import Authority
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.handshakes import TLS_TIMEOUT_S, Handshakes
 from quorate.runtime.node_tls import NodeTls
-from quorate.runtime.process_setup import fatal_error
 from quorate.runtime.tls_settings import TlsSettings
 
 HERE, ELSEWHERE = "127.0.0.1", "127.0.0.2"
@@ -95,10 +95,8 @@ async def test_plain_text(authority, plain_refusal, answer):
         assert await reader.read() == answer
 
 
-async def test_an_error_in_the_tls_of_the_event_loop_ends_no_node(authority):
-    """This was reported for one in a thousand questions that timed out near their handshake."""
-    loop, tls = asyncio.get_running_loop(), client_context(authority.ca)
-    error = RuntimeError("the handler is closed")
-    protocol = uvloop.loop.SSLProtocol(loop, asyncio.Protocol(), tls, None, server_hostname=HERE)
-    assert fatal_error({"exception": error, "protocol": protocol}) is None
-    assert fatal_error({"exception": error, "protocol": Greeter(None)}) is error
+async def test_silence_in_the_handshake_is_no_unchecked_login(authority):
+    access = Access(password="p", tls=client_context(authority.ca))
+    with socket.create_server((HERE, 0)) as silent, pytest.raises(NoAnswerError) as raised:
+        await ask(f"{HERE}:{silent.getsockname()[1]}", b"PING", timeout_s=0.1, access=access)
+    assert not isinstance(raised.value, UncheckedLoginError)

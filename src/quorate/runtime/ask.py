@@ -13,9 +13,10 @@ from quorate.clerk.errors import access_error_of
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import ANONYMOUS, Access, tls_problem
+from quorate.runtime.clerk_stream import Stream, TlsStream, stream_to
 from quorate.runtime.connecting import connect
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _READ_BYTES = 64 * 1024
 _AT_LOGIN = " at the login, which is slow after wrong passwords"
@@ -53,36 +54,36 @@ async def ask(
     """
     deadline = asyncio.get_running_loop().time() + timeout_s
     address = parse_address(server)
-    stage = ""
+    is_logging_in = False
+    stream: Stream | None = None
     try:
         connected = await connect(address, timeout_s=timeout_s)
-        stage = " in the TLS handshake" if access.tls else ""
         async with asyncio.timeout_at(deadline):
-            reader, writer = await asyncio.open_connection(
-                sock=connected,
-                ssl=access.tls,
-                server_hostname=address.certified_name if access.tls else None,
-            )
+            reader, writer = await asyncio.open_connection(sock=connected)
             try:
+                stream = stream_to(server, access.tls)
                 if access.login:  # alone: after a refusal, the command would run as `default`
-                    stage = _AT_LOGIN
-                    writer.write(encode_command(*access.login))
-                    reply = _unless_refused(server, await _first_reply(reader))
+                    is_logging_in = True
+                    reply = _unless_refused(
+                        server, await _call(stream, reader, writer, access.login)
+                    )
                     if isinstance(reply, ErrorReply):
                         raise UncheckedLoginError(f"{server} did not check the login: {reply}")
-                stage = ""
-                writer.write(encode_command(*arguments))
-                return _unless_refused(server, await _first_reply(reader))
+                    is_logging_in = False
+                return _unless_refused(server, await _call(stream, reader, writer, arguments))
             finally:
                 writer.transport.abort()
     except TimeoutError as error:
-        failure = UncheckedLoginError if stage == _AT_LOGIN else NoAnswerError
-        raise failure(f"{server} did not answer within {round(timeout_s, 1):g} s{stage}") from error
+        silence = f"{server} did not answer within {round(timeout_s, 1):g} s"
+        if isinstance(stream, TlsStream) and not stream.is_established:
+            raise NoAnswerError(f"{silence} in the TLS handshake") from error
+        if is_logging_in:
+            raise UncheckedLoginError(f"{silence}{_AT_LOGIN}") from error
+        raise NoAnswerError(silence) from error
     except OSError as error:
         if problem := tls_problem(error):
             raise AccessRefusedError(f"{server} cannot be used with TLS: {problem}") from error
-        reason = error.strerror or str(error) or f"it closed the connection{stage}"
-        raise NoAnswerError(f"{server} did not answer: {reason}") from error
+        raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
     except ProtocolError as error:
         raise NoAnswerError(f"{server} {_NO_NODE}") from error
 
@@ -93,10 +94,20 @@ def _unless_refused(server: str, reply: ReceivedReply) -> ReceivedReply:
     return reply
 
 
-async def _first_reply(reader: asyncio.StreamReader) -> ReceivedReply:
-    parser = ReplyParser(ReplyLimits())
-    while data := await reader.read(_READ_BYTES):
-        replies = parser.receive(data)
+async def _call(
+    stream: Stream,
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    command: Sequence[bytes],
+) -> ReceivedReply:
+    output = stream.send(encode_command(*command))
+    while True:
+        if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
+            writer.write(output)
+        data = await reader.read(_READ_BYTES)
+        if not data:
+            break
+        replies, output = stream.receive(data)
         if replies:
             return replies[0]
     raise ConnectionResetError(

@@ -1,4 +1,4 @@
-"""The bytes of one connection of a Clerk, with or without TLS.
+"""The bytes of one connection of a Clerk or of `ask`, with or without TLS.
 
 Both Clerks encrypt here, and not in a socket or transport. So they count the same bytes as the
 system does, which tells them whether a large request still moves on a slow line.
@@ -40,6 +40,11 @@ class TlsStream:
         self._parser = ReplyParser()
         self._session = TlsSession(context, host)
         self._unsent = b""
+
+    @property
+    def is_established(self) -> bool:
+        """Whether the handshake is over."""
+        return self._session.is_established
 
     def send(self, requests: bytes) -> bytes:
         if self._session.is_established:

@@ -142,10 +142,6 @@ def fatal_error(context: Mapping[str, object]) -> BaseException | None:
     error = context.get("exception")
     if not isinstance(error, BaseException):
         return RuntimeError(str(context.get("message")))
-    if type(context.get("protocol")).__name__ == "SSLProtocol":
-        # Only a question to another node uses the loop's own TLS, and just that question fails.
-        # uvloop sometimes reports an error if it times out near the end of its handshake.
-        return None
     future = context.get("future")
     is_late_result = isinstance(future, asyncio.Future) and not isinstance(future, asyncio.Task)
     return None if is_late_result and isinstance(error, OSError) else error
