@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 import ssl
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ from click.testing import CliRunner
 from quorate.cli.cert import cert
 from quorate.cli.errors import CommandFailure
 from quorate.runtime.access import client_context, read_password, tls_problem
+from quorate.runtime.tls_contexts import load_contexts
+from quorate.runtime.tls_settings import TlsSettings
 
 CLUSTER = "cluster --initialize a/ü --member 1=10.0.0.1:1,Db1.test:2 --member 2=[::1]:1,[::1]:2"
 
@@ -32,6 +35,7 @@ def handshake(server, host, *, client="tls/client", crl=None):
     """Returns the certificates of the server and of the client, as the other side sees them."""
     serving = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile="tls/ca.crt")
     serving.verify_mode = ssl.CERT_REQUIRED
+    serving.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     serving.load_cert_chain(f"{server}.crt", f"{server}.key")
     asking = client_context("tls/ca.crt", f"{client}.crt", f"{client}.key", crl)
     for context in (serving, asking):
@@ -135,3 +139,53 @@ def test_mistake_changes_nothing(line, problem):
 def test_client_names_the_wrong_file(names, problem):
     with pytest.raises(ValueError, match=problem):
         client_context(*(f"tls/{name}" for name in names))
+
+
+@pytest.mark.parametrize("line", ["renew", CLUSTER])
+def test_revoked_key_that_is_copied_back_gets_no_certificate(line):
+    shutil.copytree("tls", "old")
+    run("revoke node-1")
+    shutil.copytree("old", "tls", dirs_exist_ok=True)
+    with pytest.raises(CommandFailure, match="the key of node-1 was revoked"):
+        run(line)
+
+
+@pytest.mark.parametrize("order", [("tls", "new"), ("new", "tls")])
+def test_revocation_during_a_change_of_the_authority(order):
+    """Only the first list of the file was kept."""
+    shutil.copytree("tls", "old")
+    for line in ("revoke node-1", f"{CLUSTER} --tls-dir new", "revoke client --tls-dir new"):
+        run(line)
+    for name in ("ca.crt", "ca.crl"):
+        Path("tls", name).write_text("".join(Path(folder, name).read_text() for folder in order))
+    run("revoke node-2")
+    handshake("new/node-1", "db1.test", crl="tls/ca.crl")
+    with pytest.raises(ssl.SSLError, match="revoked"):
+        handshake("old/node-1", "db1.test", crl="tls/ca.crl")
+
+
+needs_openssl = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+
+
+def make_with_openssl(name, signer, names="DNS:db"):
+    line = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN="
+    line += f"{name} -keyout tls/{name}.key -out tls/{name}.crt -addext subjectAltName={names}"
+    line += " -addext keyUsage=keyCertSign,digitalSignature"
+    if signer:
+        line += f" -CA tls/{signer}.crt -CAkey tls/{signer}.key"
+    subprocess.run(line.encode("latin-1").split(), check=True, capture_output=True)
+
+
+@needs_openssl
+def test_client_trusts_an_intermediate_authority_as_nodes_do():
+    for name, signer in (("root", None), ("ca", "root"), ("node-1", "ca")):
+        make_with_openssl(name, signer)
+    assert all(handshake("tls/node-1", "db", client="tls/node-1"))
+
+
+@needs_openssl
+def test_certificate_with_an_unreadable_name_proves_nothing():
+    """Reading it raised an error that ends a node."""
+    make_with_openssl("node-1", "ca", "DNS:db,email:jürgen@db")
+    own = TlsSettings(directory="tls").find_files(1)
+    assert load_contexts(own, authenticates_clients=False).own.names == ()

@@ -8,12 +8,11 @@ from typing import NoReturn
 from quorate.clerk.urls import Urls
 from quorate.runtime.system_errors import cause_of
 from quorate.runtime.text_files import TextError, read_text
+from quorate.runtime.tls_session import UNKNOWN_AUTHORITY, WRONG_TIME
 
 FilePath = str | os.PathLike[str]
 
 _WRONG_NAME = {62, 64}  # X509_V_ERR_HOSTNAME_MISMATCH, X509_V_ERR_IP_ADDRESS_MISMATCH
-_WRONG_TIME = {9, 10}  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
-_UNKNOWN_AUTHORITY = {2, 7, 18, 19, 20, 21}  # no chain of signatures leads to a trusted one
 _NO_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"}
 
 
@@ -138,6 +137,7 @@ def client_context(
         context = ssl.create_default_context(cafile=ca)
     except ssl.SSLError:
         raise ValueError(f"{ca} holds no certificate of an authority in PEM format") from None
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes do, and Python from 3.13 on
     if crl is not None:
         try:
             context.load_verify_locations(crl)
@@ -169,9 +169,9 @@ def tls_problem(error: BaseException | None) -> str:
         problem = f"its certificate is not trusted ({error.verify_message.rstrip('.')})"
         if error.verify_code in _WRONG_NAME:
             return f"{problem}: connect to a name or address that the certificate holds"
-        if error.verify_code in _WRONG_TIME:
+        if error.verify_code in WRONG_TIME:
             return f"{problem}: renew it, or correct the clock of this machine"
-        if error.verify_code in _UNKNOWN_AUTHORITY:
+        if error.verify_code in UNKNOWN_AUTHORITY:
             return f"{problem}: name the certificate of the authority that has signed it"
         return problem
     reason = (getattr(error, "reason", "") or "") if isinstance(error, ssl.SSLError) else ""

@@ -13,6 +13,7 @@ as the strict checks of Python 3.13 do.
 
 import ipaddress
 import os
+import re
 import secrets
 import tempfile
 from collections.abc import Callable, Iterable
@@ -35,6 +36,7 @@ _CLOCK_SKEW = timedelta(hours=1)
 """A new certificate is valid on a machine with a clock that is behind by this."""
 _PEM = serialization.Encoding.PEM
 _MAX_COMMON_NAME = 64
+_REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 Parsed = TypeVar("Parsed")
 
@@ -67,10 +69,13 @@ class Authority:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.ca = directory / "ca.crt"
-        self._certificate = _read(self.ca, x509.load_pem_x509_certificate)
+        self._crl = directory / "ca.crl"
+        trusted = _read(self.ca, x509.load_pem_x509_certificates)  # two, during a change
         self._key = _read(directory / "ca.key", _parse_key)
-        if self._key.public_key() != self._certificate.public_key():
+        own = [each for each in trusted if each.public_key() == self._key.public_key()]
+        if not own:
             raise AuthorityError(f"{directory / 'ca.key'} is not the key of {self.ca}")
+        self._certificate = own[0]
 
     @classmethod
     def create(
@@ -143,17 +148,11 @@ class Authority:
 
         Deletes its files, so that the next certificate of this name gets a new key.
         """
-        copies = (self.directory / "issued").glob("*.crt")
-        issued = [_read(path, x509.load_pem_x509_certificate) for path in copies]
-        serials = [each.serial_number for each in issued if each.subject == _name(name)]
+        serials = [each.serial_number for each in self._copies() if each.subject == _name(name)]
         if not serials:
             raise AuthorityError(f"the authority in {self.directory} has made no {name}.crt")
         now = datetime.now(UTC) - _CLOCK_SKEW
-        revoked = dict.fromkeys(serials, now)
-        path = self.directory / "ca.crl"
-        if path.exists():
-            earlier = _read(path, x509.load_pem_x509_crl)
-            revoked |= {each.serial_number: each.revocation_date_utc for each in earlier}
+        revoked = dict.fromkeys(serials, now) | self._revoked()
         builder = (
             x509.CertificateRevocationListBuilder()
             .issuer_name(self._certificate.subject)
@@ -166,10 +165,12 @@ class Authority:
         for serial, date in revoked.items():
             entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(date)
             builder = builder.add_revoked_certificate(entry.build())
-        _write(path, builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM))
+        lists = [each for each in self._lists() if each.issuer != self._certificate.subject]
+        lists.append(builder.sign(self._key, hashes.SHA256()))
+        _write(self._crl, b"".join(each.public_bytes(_PEM) for each in lists))
         for suffix in ("key", "crt"):
             (self.directory / f"{name}.{suffix}").unlink(missing_ok=True)
-        return path
+        return self._crl
 
     def names(self) -> list[str]:
         """Lists the certificates of nodes and clients in the folder."""
@@ -181,6 +182,18 @@ class Authority:
         if not path.exists():
             _write(path, f"{secrets.token_hex(32)}\n".encode(), is_secret=True)
         return path
+
+    def _copies(self) -> list[x509.Certificate]:
+        paths = (self.directory / "issued").glob("*.crt")
+        return [_read(path, x509.load_pem_x509_certificate) for path in paths]
+
+    def _lists(self) -> list[x509.CertificateRevocationList]:
+        return _read(self._crl, parse_revocation_lists) if self._crl.exists() else []
+
+    def _revoked(self) -> dict[int, datetime]:
+        """Returns the serial numbers that this authority has revoked, and when."""
+        own = [each for each in self._lists() if each.issuer == self._certificate.subject]
+        return {entry.serial_number: entry.revocation_date_utc for each in own for entry in each}
 
     def _read_issued(self, path: Path) -> x509.Certificate:
         certificate = _read(path, x509.load_pem_x509_certificate)
@@ -201,6 +214,13 @@ class Authority:
         if name.lower() == "ca":
             raise AuthorityError("`ca` is the authority itself, which is never overwritten")
         path, key_path = self.directory / f"{name}.crt", self.directory / f"{name}.key"
+        revoked = self._revoked()
+        if any(
+            each.serial_number in revoked and each.public_key() == key for each in self._copies()
+        ):
+            raise AuthorityError(
+                f"the key of {name} was revoked: delete {path} and {key_path}, and make them anew"
+            )
         builder = (
             _builder(_name(name), key, days, now)
             .issuer_name(self._certificate.subject)
@@ -221,6 +241,14 @@ class Authority:
 
     def _identifier(self) -> x509.AuthorityKeyIdentifier:
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+
+
+def parse_revocation_lists(content: bytes) -> list[x509.CertificateRevocationList]:
+    """Returns all lists in PEM format; raises `ValueError` if there is none, or one is damaged."""
+    blocks = _REVOCATION_LIST.findall(content)
+    if not blocks:
+        raise ValueError("no list of revocations")
+    return [x509.load_pem_x509_crl(block) for block in blocks]
 
 
 def _builder(

@@ -1,6 +1,5 @@
 """Makes the TLS contexts of a node from its files, and checks that they work."""
 
-import re
 import ssl
 from collections.abc import Iterator
 from datetime import datetime
@@ -10,12 +9,11 @@ from typing import NamedTuple, NoReturn
 from cryptography import x509
 
 from quorate.node.status import CertificateStatus
+from quorate.runtime.authority import parse_revocation_lists
 from quorate.runtime.system_errors import cause_of
 from quorate.runtime.tls_session import TlsSession, describe_distrust, describe_failure
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 from quorate.wire.peer_certificate import Certificate, Serial
-
-_REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 
 class TlsContexts(NamedTuple):
@@ -127,7 +125,7 @@ def _certificates(path: Path, *, first: str = "authority") -> Iterator[Certifica
 def _revocation_lists(path: Path) -> list[x509.CertificateRevocationList]:
     content = _read(path)
     try:
-        lists = [x509.load_pem_x509_crl(block) for block in _REVOCATION_LIST.findall(content)]
+        lists = parse_revocation_lists(content)
     except (ValueError, x509.InvalidVersion):
         lists = []
     if not lists or b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there

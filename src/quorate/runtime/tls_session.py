@@ -19,9 +19,9 @@ OpenSSL's buffers never shrink, so they get no more than this at a time.
 MAX_BYTES_WITHOUT_DATA: Final = 4 * RECORD_BYTES
 """Records without data, such as changes of keys, take time that no other limit counts."""
 
-_WRONG_TIME: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
+WRONG_TIME: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
 _NO_REVOCATION_LIST: Final = (3, 8, 11, 12)  # missing, badly signed, not yet valid, expired
-_UNKNOWN_AUTHORITY: Final = (2, 7, 18, 19, 20, 21)
+UNKNOWN_AUTHORITY: Final = (2, 7, 18, 19, 20, 21)  # no chain of signatures leads to a trusted one
 _WRONG_PURPOSE: Final = 26
 
 
@@ -62,7 +62,10 @@ class TlsSession:
 
     def certificate(self) -> Certificate:
         """Returns the verified certificate of the other side; an empty one if it has none."""
-        fields: dict[str, Any] = self._tls.getpeercert() or {}
+        try:
+            fields: dict[str, Any] = self._tls.getpeercert() or {}
+        except (UnicodeDecodeError, ssl.SSLError):  # OpenSSL accepts names that Python cannot read
+            return Certificate()
         held: dict[str, list[str]] = {"URI": [], "DNS": [], "IP Address": []}
         for kind, value in fields.get("subjectAltName", ()):
             if kind in held:
@@ -136,10 +139,13 @@ def describe_failure(error: ssl.SSLError) -> str:
 def describe_distrust(error: ssl.SSLCertVerificationError) -> str:
     """Returns why a certificate is not trusted, and what to do."""
     advice = "replace it"
-    if error.verify_code in _WRONG_TIME:
+    if error.verify_code in WRONG_TIME:
         advice = "renew it, or correct the clock"
-    elif error.verify_code in _UNKNOWN_AUTHORITY:
-        advice = "it needs the signature of an authority that this node trusts"
+    elif error.verify_code in UNKNOWN_AUTHORITY:
+        advice = (
+            "it needs the signature of an authority that this node trusts, and the certificates "
+            "of intermediate authorities behind it in its file"
+        )
     elif error.verify_code in _NO_REVOCATION_LIST:
         advice = "this node needs a current list of revocations from each authority"
     elif error.verify_code == _WRONG_PURPOSE:
