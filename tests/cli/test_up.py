@@ -11,7 +11,7 @@ import pytest
 from tests.cli.running import HANG_S, error_of, free_base_port, quorate, up
 from tests.integration.eventually import eventually
 
-from quorate.runtime.ask import ask_status
+from quorate.runtime.ask import ask, ask_status
 from quorate.runtime.clerk import Clerk
 from quorate.wire.announcement import LEVELS
 
@@ -184,3 +184,18 @@ def test_a_directory_that_cannot_be_created(tmp_path):
     (tmp_path / "file").touch()
     error = refusal("--dir", tmp_path / "file" / "below", "--base-port", free_base_port())
     assert "Not a directory" in error
+
+
+@pytest.mark.long
+def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
+    """It was said to have no leader."""
+    for name in ("TLS_DIR", "PASSWORD", "ADMIN_PASSWORD"):
+        monkeypatch.setenv(f"QUORATE_{name}", "of-another-cluster")
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as first:
+        server = first.wait_until_ready()
+        asyncio.run(ask(server, b"ACL", b"SETUSER", b"default", b">p", timeout_s=HANG_S))
+        first.output.wait_for("asks for a login")
+        first.stop()
+    with up("--dir", tmp_path) as second:
+        second.output.wait_for("asks for a login")
+        second.stop()

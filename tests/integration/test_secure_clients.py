@@ -188,6 +188,21 @@ def test_wrong_login(cluster, line, password, status, advice):
     assert b"secret" not in ended.stderr
 
 
+@pytest.mark.long
+def test_new_node_knows_only_the_default_user(cluster, tmp_path):
+    """The command waited for a minute, and advised to start the node that was running."""
+    set_user(cluster, "operator on >secret +@quorate")
+    folder = cluster.tls_dir
+    Authority(folder).issue_node(cluster.cluster_id, 4, [LOOPBACK])
+    client, peer = (f"{LOOPBACK}:{port}" for port in free_ports(2))
+    serve = f"serve --id 4 --join {cluster.servers[0]} --client {client} --peer {peer}".split()
+    serve += ["--data-dir", tmp_path, "--tls-dir", folder, "--stop-with-stdin"]
+    serve += ["--admin-password-file", folder / "admin-password"]
+    with subprocess.Popen([*QUORATE, *serve], stdin=subprocess.PIPE):
+        ended = run(cluster, f"member add {client} --user operator", PASSWORD="secret")
+    assert b"knows only the user `default`" in ended.stderr
+
+
 @pytest.mark.parametrize("login", [b"auth typist", b"HELLO 3 AUTH typist"])
 def test_shell_repeats_its_last_login(cluster, login):
     set_user(cluster, "typist reset on >first +@all")

@@ -17,9 +17,13 @@ from quorate.cli.leader_client import LeaderClient, member_of
 from quorate.cli.parameters import NodeNumber, Seconds, show_help_without_command
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.access import Access
-from quorate.runtime.ask import AccessRefusedError, NoAnswerError
+from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 
 _START_EMPTY = "start it with `--join` and an empty data directory"
+_ONLY_DEFAULT = (
+    "A new node knows only the user `default`, with the password that it was started with: run "
+    "this command with that login"
+)
 _RESTART_GRACE_S = 3.0
 """How long to wait for nodes that were just started."""
 _CLEAR_LINE = "\r\x1b[K"
@@ -390,8 +394,11 @@ async def _wait_for_node(server: str, leader: LeaderClient) -> NodeStatus:
         except AccessRefusedError as error:
             raise CommandFailure(with_advice(error)) from error
         except NoAnswerError as error:
+            is_late = isinstance(error.__cause__, TimeoutError)
+            if isinstance(error, UncheckedLoginError) and not is_late:
+                raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
             # The last attempts have little time. If they time out, that says nothing new.
-            if not complaint or not isinstance(error.__cause__, TimeoutError):
+            if not complaint or not is_late:
                 complaint = f"{error}: start the node there with `quorate serve --join`"
         if not has_told and leader.has_waited:
             click.echo(f"waiting: {complaint}", err=True)

@@ -4,9 +4,10 @@ import asyncio
 
 import click
 
+from quorate.cli.survey import ask_each, statuses_in
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.runtime.ask import ask_statuses, leader_among
+from quorate.runtime.ask import AccessRefusedError, leader_among
 from quorate.runtime.cluster_file import LocalClusterError
 from quorate.runtime.local_cluster import LocalCluster
 
@@ -23,7 +24,7 @@ async def watch(cluster: LocalCluster, stop: asyncio.Event) -> None:
         LocalClusterError: all nodes have ended.
     """
     reporter = _Reporter(cluster)
-    # If this task fails, all nodes have ended, which the loop below notices itself.
+    # If this task fails, all nodes have ended or ask for a login. The loop below notices both.
     serving = asyncio.create_task(cluster.wait_until_serving(float("inf")))
     try:
         while not stop.is_set():
@@ -55,6 +56,7 @@ class _Reporter:
         self._members: dict[int, MemberStatus] = {}
         self._leader: tuple[int, int] | None = None
         self._polls_without = 0
+        self._is_refused = False
         self._removed: set[int] = set()
 
     def report_exits(self) -> None:
@@ -65,8 +67,18 @@ class _Reporter:
 
     async def report_changes(self) -> None:
         """Asks the members for their status, and reports what has changed since the last call."""
-        answers = await ask_statuses(self._servers, timeout_s=_ANSWER_TIMEOUT_S)
-        statuses = [status for status in answers if status is not None]
+        access = self._cluster.access
+        answers = await ask_each(self._servers, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+        if any(isinstance(answer, AccessRefusedError) for answer in answers):
+            if not self._is_refused:
+                click.echo(
+                    "the cluster asks for a login, so leaders and members are not reported here: "
+                    f"see `quorate status --servers {','.join(self._servers)}`"
+                )
+            self._is_refused = True
+            return
+        self._is_refused = False
+        statuses = [status for status in statuses_in(answers) if status is not None]
         leader = leader_among(statuses)
         if leader is not None and (self._leader is None or leader.term >= self._leader[1]):
             self._report_members(leader)
