@@ -59,21 +59,26 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_arguments(words: list[str]) -> tuple[tuple[Argument, ...], list[str]]:
-    """Parses words up to a `|`, a `]` or the end; returns the arguments and the other words."""
+    """Parses words up to `|`, `]`, `>` or the end; returns the arguments and the other words."""
     found: list[Argument] = []
-    while words and words[0] not in {"|", "]"}:
+    while words and words[0] not in {"|", "]", ">"}:
         word, *words = words
-        if word == "[":
+        if word == "<":
+            choice, words = _parse_brackets(words)
+            found.append(msgspec.structs.replace(choice, is_optional=False))
+        elif word == "[":
             optional, words = _parse_brackets(words)
             repeated = optional.parts or (optional,)
             names = [argument.name for argument in repeated]
             if optional.is_multiple and names == [each.name for each in found[-len(names) :]]:
-                found[-len(names) :] = [msgspec.structs.replace(optional, is_optional=False)]
+                token = found[-len(names)].token
+                several = msgspec.structs.replace(optional, is_optional=False, token=token)
+                found[-len(names) :] = [several]
             else:
                 found.append(optional)
         elif not word.isupper():
             found.append(Argument(name=word))
-        elif words and words[0] not in {"|", "]", "["} and not words[0].isupper():
+        elif words and words[0] not in {"|", "]", "[", "<", ">"} and not words[0].isupper():
             found.append(Argument(name=words.pop(0), token=word))
         else:
             found.append(Argument(name="", token=word))

@@ -151,8 +151,7 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     written = [each.field.end for each in operations if each.name != b"GET"]
     if not written:
         return [each.field.read(value) for each in operations]
-    string = call.database.growing(key)
-    string.extend(bytes(max(0, -(-max(written) // 8) - len(string))))
+    string = call.database.growing(key, -(-max(written) // 8))
     return [
         each.field.read(string) if each.name == b"GET" else _execute(string, each)
         for each in operations

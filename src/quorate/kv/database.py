@@ -11,16 +11,18 @@ from typing import Final
 from weakref import ReferenceType, ref
 from zlib import crc32
 
-from mypy_extensions import mypyc_attr
 from sortedcontainers import SortedList
 
 from quorate.kv.changes import Changes
-from quorate.kv.hashed_dict import END, HashedDict, Walk
+from quorate.kv.collection import Collection
+from quorate.kv.database_walk import DatabaseWalk
+from quorate.kv.hash_value import Hash
+from quorate.kv.hashed_dict import END, HashedDict
+from quorate.kv.packing import KEY_BYTES, pack, size_of, unpack
 from quorate.kv.values import (
     Expiring,
     Growing,
-    Hash,
-    LargeHash,
+    Kept,
     Leftovers,
     Stored,
     String,
@@ -42,6 +44,9 @@ _SEARCHED = 3_000
 LAST_EXPIRED = 10_000
 """Of more keys that expire together, this many are freed at leisure; see `values.Leftovers`."""
 
+MAX_FREED_AT_ONCE: Final = 1_000
+"""A removed collection with more members is freed in steps."""
+
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan ends with the key that reaches this, for others wait meanwhile."""
 
@@ -49,6 +54,10 @@ MAX_SCANNED_BYTES = 1024 * 1024
 def _due(time_ms: int) -> bytes:
     """Returns the beginning of the deadlines at this time. They sort by time, then by key."""
     return time_ms.to_bytes(_TIME_BYTES)
+
+
+def _first(deadlines: "SortedList[bytes]") -> int:
+    return int.from_bytes(deadlines[0][:_TIME_BYTES]) if deadlines else NEVER
 
 
 class Clock:
@@ -77,21 +86,25 @@ class Database:
 
     Attributes:
         changes: when its keys changed last.
+        size: the computed memory of all keys in bytes (`packing`), with those not freed yet.
     """
 
     __slots__ = (
         "_are_many_expired",
         "_clock",
         "_deadlines",
+        "_field_deadlines",
         "_removed",
         "_values",
         "_walk",
         "_walks",
         "changes",
+        "size",
     )
 
-    def __init__(self, clock: Clock, removed: list[LargeHash | Leftovers]) -> None:
+    def __init__(self, clock: Clock, removed: list[Collection | Leftovers]) -> None:
         self.changes = Changes()
+        self.size = 0
         self._clock = clock
         self._removed = removed
         self._walk: ReferenceType[DatabaseWalk] | None = None
@@ -99,6 +112,7 @@ class Database:
         # Time and key as one string, which takes less memory than a tuple and never occupies the
         # garbage collector.
         self._deadlines: SortedList[bytes] = SortedList()
+        self._field_deadlines: SortedList[bytes] = SortedList()  # the first one of each hash
         self._values: HashedDict[Stored] = HashedDict()
         self._are_many_expired = False
 
@@ -118,9 +132,16 @@ class Database:
     def get(self, key: bytes) -> Value | None:
         """Returns the value of a key, or None if it does not exist."""
         stored = self._values.get(key)
-        if type(stored) is Expiring:
-            return stored.value if stored.deadline_ms > self._clock.now_ms else None
-        return stored  # type: ignore[return-value]  # nothing else is left
+        if stored is None or type(stored) is bytes:  # by far the most frequent
+            return stored
+        if not self._exists(stored):
+            return None
+        return unpack(stored.value if isinstance(stored, Expiring) else stored)
+
+    def size_of(self, key: bytes) -> int | None:
+        """Returns the computed memory of a key in bytes, or None if it does not exist."""
+        stored = self._values.get(key)
+        return size_of(key, stored) if stored is not None and self._exists(stored) else None
 
     def deadline(self, key: bytes) -> int | None:
         """Returns when a key expires, in milliseconds; None if it does not."""
@@ -131,39 +152,87 @@ class Database:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
-        if deadline_ms is None:
-            old = self._values.set_by_hash(key_hash, key, value)
-            if old is None or type(old) is bytes:  # by far the most frequent
-                return
-        else:
-            old = self._values.set_by_hash(key_hash, key, Expiring(value, deadline_ms))
+        if deadline_ms is not None or type(value) is not bytes:
+            self._replace(key, self._values.get(key), value, deadline_ms)
+            return
+        old = self._values.set_by_hash(key_hash, key, value)
+        if type(old) is bytes:  # by far the most frequent
+            self.size += len(value) - len(old)
+            return
+        self.size += KEY_BYTES + len(key) + len(value)
         if old is not None:
-            self._forget(key, old, value)
+            self._forget(key, old)
+
+    def update(self, key: bytes, value: Collection) -> None:
+        """Stores a collection after `prepare_change` and the change, or a new one.
+
+        The key keeps its time to live. An empty collection removes it.
+        """
+        if not len(value):
+            self.delete(key)
+            return
+        self._note_change(key)
+        old = self._values.get(key)
+        if isinstance(old, Expiring) and (old.value is value or self._exists(old)):
+            self._replace(key, old, value, old.deadline_ms)
+        else:
+            self._replace(key, old, value, None)
+
+    def _replace(
+        self, key: bytes, old: Stored | None, value: Value, deadline_ms: int | None
+    ) -> None:
+        old_deadline_ms = old.deadline_ms if isinstance(old, Expiring) else None
+        if deadline_ms != old_deadline_ms:
+            if old_deadline_ms is not None:
+                self._deadlines.remove(_due(old_deadline_ms) + key)
+            if deadline_ms is not None:
+                self._deadlines.add(_due(deadline_ms) + key)
         if deadline_ms is not None:
-            self._deadlines.add(_due(deadline_ms) + key)
             self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
+        if old is not None:
+            self._uncount(key, old, value)
+        kept: Kept = pack(value) if isinstance(value, Collection) else value
+        stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
+        self._values.set(key, stored)
+        self.size += size_of(key, stored)
+        if isinstance(value, Hash) and value.deadlines is not None:
+            value.counted_deadline_ms = value.next_deadline_ms
+            self._field_deadlines.add(_due(value.counted_deadline_ms) + key)
+            self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
 
     def delete(self, key: bytes) -> bool:
         """Removes a key. Returns whether it existed."""
         self._note_change(key)
         old = self._values.pop(key)
-        if old is None or type(old) is bytes:
-            return old is not None
+        if old is None:
+            return False
+        existed = self._exists(old)
         self._forget(key, old)
-        return self._exists(old)
+        return existed
 
-    def _forget(self, key: bytes, old: Stored, new: Value | None = None) -> None:
-        """Removes the deadline of a value that was removed, and has its memory freed in steps."""
+    def _forget(self, key: bytes, old: Stored, used_again: Value | None = None) -> None:
+        """Removes what is known of a value that was removed."""
         if isinstance(old, Expiring):
             self._deadlines.remove(_due(old.deadline_ms) + key)
-            old = old.value
-        if old is not new:
-            self._free_later(key, old)
+        self._uncount(key, old, used_again)
 
-    def _free_later(self, key: bytes, old: Stored) -> None:
-        value, _ = with_deadline(old)
-        if isinstance(value, LargeHash):
-            self.prepare_change(key, value)
+    def _uncount(self, key: bytes, old: Stored, used_again: Value | None = None) -> None:
+        """Does all that `_forget` does but for the deadline of the key."""
+        self.size -= size_of(key, old)
+        value = old.value if isinstance(old, Expiring) else old
+        if not isinstance(value, Collection):
+            return
+        if value.counted_deadline_ms:
+            self._field_deadlines.remove(_due(value.counted_deadline_ms) + key)
+            value.counted_deadline_ms = 0
+        if value is not used_again:
+            self._free_later(key, value)
+
+    def _free_later(self, key: bytes, value: Kept) -> None:
+        if isinstance(value, Hash) and value.is_hashed:
+            self._note_change(key)  # also when it expires: that is part of level 2
+        if isinstance(value, Collection) and len(value) > MAX_FREED_AT_ONCE:
+            self._keep_for_walk(key, value)
             self._removed.append(value)
 
     @property
@@ -173,6 +242,9 @@ class Database:
     def prepare_change(self, key: bytes, value: Value) -> None:
         """To be called before a value changes in place, so that a snapshot has the old one."""
         self._note_change(key)
+        self._keep_for_walk(key, value)
+
+    def _keep_for_walk(self, key: bytes, value: Value) -> None:
         if self._walk is not None and (walk := self._walk()) is not None:
             walk.keep(key, value)
 
@@ -189,8 +261,18 @@ class Database:
         times_ms = [int.from_bytes(deadline[:_TIME_BYTES]) - now_ms for deadline in samples]
         return len(self), expiring, sum(times_ms) // len(times_ms)
 
-    def growing(self, key: bytes) -> Growing:
-        """Returns the string in a key, which may be changed in place. It begins empty."""
+    def growing(self, key: bytes, length: int) -> Growing:
+        """Returns the string in a key, filled up with zeros to this length.
+
+        Its bytes may be changed in place, but not its length.
+        """
+        growing = self._growing(key)
+        if length > len(growing):
+            self.size += length - len(growing)
+            growing.extend(bytes(length - len(growing)))
+        return growing
+
+    def _growing(self, key: bytes) -> Growing:
         self._note_change(key)
         old = self.get(key)
         if type(old) is Growing and (old.walks == self._walks or not self._is_walked):
@@ -202,8 +284,9 @@ class Database:
 
     def append(self, key: bytes, value: bytes) -> int:
         """Appends to the string in a key, which begins empty. Returns the new length."""
-        growing = self.growing(key)
+        growing = self._growing(key)
         growing += value
+        self.size += len(value)
         return len(growing)
 
     def rename(self, key: bytes, new: bytes) -> None:
@@ -224,9 +307,9 @@ class Database:
         assert value is not None
         self.prepare_change(key, value)
         self._let_go(value)
-        if deadline_ms is not None:
-            self._deadlines.remove(_due(deadline_ms) + key)
-        self._values.pop(key)
+        old = self._values.pop(key)
+        assert old is not None
+        self._forget(key, old, value)
         return value, deadline_ms
 
     def _let_go(self, value: Value) -> None:
@@ -243,13 +326,21 @@ class Database:
     def has_changed(self, key: bytes, *, since: int) -> bool:
         """Whether a key, or one that shares its place in `changes`, has changed after an entry.
 
-        That a key has expired is no change.
+        That a key has expired is no change. That a field has is one, until it is freed.
         """
+        value = self.get(key) if self._field_deadlines else None
+        if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
+            return True
         changes = self.changes
         return max(changes.of_all, changes.of_some.get(crc32(key) >> _CHANGE_SHIFT, 0)) > since
 
     def _exists(self, stored: Stored) -> bool:
-        return type(stored) is not Expiring or stored.deadline_ms > self._clock.now_ms
+        now_ms = self._clock.now_ms
+        if isinstance(stored, Expiring):
+            return stored.deadline_ms > now_ms and self._exists(stored.value)
+        if isinstance(stored, Hash) and 0 < stored.counted_deadline_ms <= now_ms:
+            return stored.expired_at(now_ms) < len(stored)
+        return True
 
     # ------------------------------------------------------------------ all keys
 
@@ -273,7 +364,7 @@ class Database:
         """Returns the keys that begin with these bytes, sorted."""
         buckets = self._values.buckets()
         found = [key for bucket in buckets for key in bucket if key.startswith(start)]
-        if self._expired:
+        if self._expired or self._field_deadlines:
             found = [key for key in found if self.get(key) is not None]
         return sorted(found)
 
@@ -301,8 +392,25 @@ class Database:
 
     @property
     def next_deadline_ms(self) -> int:
-        """When the next key expires; `NEVER` if none does."""
-        return int.from_bytes(self._deadlines[0][:_TIME_BYTES]) if self._deadlines else NEVER
+        """When the next key or field expires; `NEVER` if none does."""
+        return min(_first(self._deadlines), _first(self._field_deadlines))
+
+    def free_expired_fields(self, count: int) -> int:
+        """Frees up to `count` fields that have expired. Returns how many it freed."""
+        freed, now_ms = 0, self._clock.now_ms
+        while freed < count and _first(self._field_deadlines) <= now_ms:
+            key = self._field_deadlines[0][_TIME_BYTES:]
+            stored = self._values.get(key)
+            fields = stored.value if isinstance(stored, Expiring) else stored
+            assert isinstance(fields, Hash)
+            if fields.expired_at(now_ms) == len(fields):
+                self.delete(key)
+                freed += 1
+            else:
+                self.prepare_change(key, fields)
+                freed += fields.free_expired(now_ms, count - freed)
+                self.update(key, fields)
+        return freed
 
     def free_expired(self, count: int) -> int:
         """Frees up to `count` keys that have expired. Returns how many it freed."""
@@ -316,7 +424,7 @@ class Database:
             for deadline in deadlines:
                 key = deadline[_TIME_BYTES:]
                 if (old := self._values.pop(key)) is not None:
-                    self._free_later(key, old)
+                    self._uncount(key, old)
                     leftovers.append((deadline, key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
                 self._removed.append(leftovers)
@@ -327,94 +435,35 @@ class Database:
 
         Only walks that have begun may go on.
         """
-        if self._deadlines:
-            del self._deadlines[-count:]
-            return True
+        for deadlines in (self._deadlines, self._field_deadlines):
+            if deadlines:
+                del deadlines[-count:]
+                return True
         for key, stored in self._values.take(count):
             if type(stored) is not bytes:
-                self._free_later(key, stored)
+                self._free_later(key, with_deadline(stored)[0])
         return not self._values.is_taken
 
     # ------------------------------------------------------------------ snapshots
 
-    def walk(self) -> "DatabaseWalk":
+    def walk(self) -> DatabaseWalk:
         """Returns the content as of now, as an iterator, while this object changes."""
         self._walks += 1
         walk = DatabaseWalk(self._values.walk())
         self._walk = ref(walk)
         return walk
 
-    def restore_hash(
-        self, key: bytes, fields: dict[bytes, bytes], deadline_ms: int, *, new: Callable[[], Hash]
+    def restore_part(
+        self, key: bytes, kind: type[Collection], part: object, deadline_ms: int | None
     ) -> None:
-        """Adds a part of a hash, which is made if this is the first part.
-
-        Args:
-            key: of the hash.
-            fields: to add.
-            deadline_ms: when the key expires; 0 if it does not.
-            new: makes a hash.
-        """
-        stored = self._values.get(key)
-        if stored is None:
-            stored = new()
-            self.set(key, stored, deadline_ms or None)
-        value, _ = with_deadline(stored)
-        if isinstance(value, dict):
-            value.update(fields)
-        else:
-            assert isinstance(value, LargeHash)
-            for field, content in fields.items():
-                value.set(field, content)
+        """Adds a part of a collection, which is made of this kind if the part is its first."""
+        old = self._values.get(key)
+        value = None if old is None else unpack(with_deadline(old)[0])
+        collection = value if isinstance(value, Collection) else kind()
+        collection.restore(part)
+        if len(collection):
+            self.set(key, collection, deadline_ms)
 
     def items(self) -> Iterator[tuple[int, bytes, Stored]]:
         """Yields hash, key and value of all keys in order."""
         return self._values.items()
-
-
-Item = tuple[bytes, "String | dict[bytes, bytes] | Walk[bytes]", int]
-"""A key, its value, and when it expires; 0 if it does not. A large hash is walked over."""
-
-
-@mypyc_attr(native_class=False)  # for weak references
-class DatabaseWalk:
-    """The keys of a database as they were when the walk began, in order; an iterator over lists."""
-
-    def __init__(self, keys: Walk[Stored]) -> None:
-        self._keys = keys
-        self._kept: dict[int, tuple[Hash, dict[bytes, bytes] | Walk[bytes]]] = {}  # by its id
-        self._let_go: dict[int, Value] = {}
-
-    def keep(self, key: bytes, value: Value) -> None:
-        """Keeps a value that is about to change, if the walk has not come to its key yet."""
-        if isinstance(value, String) or self._keys.has_passed(key):
-            return
-        if id(value) not in self._kept and id(value) not in self._let_go:
-            self._kept[id(value)] = value, _as_of_now(value)
-
-    def let_go(self, value: Value) -> None:
-        """Notes that a value gets another key, under which it does not belong to the walk.
-
-        The walk keeps it as it is under its old key, or has come to that already. Strings need no
-        note, because they are never kept.
-        """
-        if not isinstance(value, String):
-            self._let_go[id(value)] = value
-
-    def __iter__(self) -> Iterator[list[Item]]:
-        return self
-
-    def __next__(self) -> list[Item]:
-        items: list[Item] = []
-        for key, stored in next(self._keys).items():
-            value, deadline_ms = with_deadline(stored)
-            if isinstance(value, String):
-                items.append((key, value, deadline_ms))
-            else:
-                kept = self._kept.pop(id(value), None)
-                items.append((key, _as_of_now(value) if kept is None else kept[1], deadline_ms))
-        return items
-
-
-def _as_of_now(value: Hash) -> dict[bytes, bytes] | Walk[bytes]:
-    return dict(value) if isinstance(value, dict) else value.walk()

@@ -187,6 +187,7 @@ class Family:
         *,
         level: int = 1,
         unknown_option: str = "syntax error",
+        is_raw: bool = False,
         value_option: str = "",
         is_slow: bool = False,
         keys: str | FindKeys = "",
@@ -200,6 +201,7 @@ class Family:
             summary: see `Command`.
             level: see `Command`.
             unknown_option: the error for one; `{}` stands for what was sent.
+            is_raw: see `Syntax`.
             value_option: see `Command`.
             is_slow: see `Command`.
             keys: see `Command`.
@@ -208,7 +210,7 @@ class Family:
 
         def define(run: Run) -> Run:
             command = Command(
-                Syntax(syntax, unknown_option),
+                Syntax(syntax, unknown_option, is_raw=is_raw),
                 flags,
                 summary,
                 group=self.group,

@@ -42,19 +42,22 @@ _MAX_DEPTH = 20
 ValueT = TypeVar("ValueT")
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class HashedDict(Generic[ValueT]):
-    """Values by key; none of them is None."""
+    """Values by key; none of them is None.
+
+    Args:
+        first: up to `BUCKET_KEYS` keys to begin with; it is taken over.
+    """
 
     __slots__ = ("_deepest", "_depths", "_directory", "_length", "_shift", "_walk")
 
-    def __init__(self) -> None:
+    def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
-        self._directory: list[dict[bytes, ValueT]] = [{}]
+        self._directory: list[dict[bytes, ValueT]] = [first or {}]
         self._depths = bytearray(1)  # by place in the directory, how many bits a bucket shares
         self._shift = _HASH_BITS  # from a hash to its place
         self._deepest = 1  # how many buckets have one place
-        self._length = 0
+        self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
 
     def copy(self) -> Self:
@@ -190,6 +193,13 @@ class HashedDict(Generic[ValueT]):
             for key_hash, key in sorted([item for item in hashes if start <= item[0] < end]):
                 yield key_hash, key, bucket[key]
             start = sum(self._span(place)) << self._shift
+
+    def ordered_keys(self) -> list[bytes]:
+        """Returns all keys in the order of `items`, and faster."""
+        keys: list[bytes] = []
+        for bucket in self.buckets():
+            keys += sorted(sorted(bucket), key=crc32)
+        return keys
 
     def choose(self, below: Callable[[int], int]) -> bytes:
         """Returns a random key, each with the same probability.

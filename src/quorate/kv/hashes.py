@@ -1,22 +1,11 @@
 """The commands on hashes: values by field, in one key."""
 
 from quorate.kv.definition import Family
+from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply
-from quorate.kv.values import Hash, LargeHash, wrong_type
 
 HASHES = Family("hash", "Hashes")
-
-_MAX_SMALL = 128
-"""A hash with more fields becomes a `LargeHash`."""
-
-
-def _hash(call: Call, key: bytes) -> Hash | None:
-    """Returns the hash in a key, or None if it does not exist."""
-    value = call.database.get(key)
-    if value is None or isinstance(value, dict | LargeHash):
-        return value
-    raise wrong_type()
 
 
 @HASHES.command(
@@ -28,35 +17,23 @@ def _hash(call: Call, key: bytes) -> Hash | None:
 def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
     if max(map(len, pairs)) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
-    database, fields = call.database, _hash(call, key)
-    if fields is None:
-        fields = {}
-        database.set(key, fields)
-    else:
-        database.prepare_change(key, fields)
-    before = len(fields)
+    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    call.database.prepare_change(key, fields)
+    added = 0
     for position in range(0, len(pairs), 2):
-        field, value = pairs[position : position + 2]
-        if isinstance(fields, dict):
-            fields[field] = value
-            if len(fields) > _MAX_SMALL:
-                fields = _enlarge(call, key, fields)
-        else:
-            fields.set(field, value)
-    return len(fields) - before
-
-
-def _enlarge(call: Call, key: bytes, fields: dict[bytes, bytes]) -> LargeHash:
-    large = LargeHash()
-    for field, value in fields.items():
-        large.set(field, value)
-    call.database.set(key, large, call.database.deadline(key))
-    return large
+        field = pairs[position]
+        if fields.deadlines is not None:
+            if fields.value_at(field, now_ms) is None:
+                fields.pop(field)
+            fields.set_deadline(field, None)
+        added += fields.set(field, pairs[position + 1]) is None
+    call.database.update(key, fields)
+    return added
 
 
 @HASHES.command("HGET key field", "readonly fast", "The value of a field, or nil.", level=2)
 def hget(call: Call, key: bytes, field: bytes) -> Reply:
-    return (_hash(call, key) or {}).get(field)
+    return call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms)
 
 
 @HASHES.command(
@@ -66,8 +43,8 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     level=2,
 )
 def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
-    of_key = _hash(call, key) or {}
-    values = [of_key.get(field) for field in fields]
+    of_key = call.collection(key, Hash)
+    values = [of_key.value_at(field, call.keyspace.clock.now_ms) for field in fields]
     call.check_reply(sum(len(value) for value in values if value is not None))
     return values
 
@@ -76,12 +53,13 @@ def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
     "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
 )
 def hexists(call: Call, key: bytes, field: bytes) -> Reply:
-    return int(field in (_hash(call, key) or {}))
+    return int(hget(call, key, field) is not None)
 
 
 @HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
 def hlen(call: Call, key: bytes) -> Reply:
-    return len(_hash(call, key) or {})
+    fields = call.collection(key, Hash)
+    return len(fields) - fields.expired_at(call.keyspace.clock.now_ms)
 
 
 @HASHES.command(
@@ -91,15 +69,13 @@ def hlen(call: Call, key: bytes) -> Reply:
     level=2,
 )
 def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
-    fields = _hash(call, key)
-    if fields is None:
+    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    if not len(fields):
         return 0
     call.database.prepare_change(key, fields)
     before = len(fields)
     for field in doomed:
-        if field in fields:
+        if fields.value_at(field, now_ms) is not None:
             fields.pop(field)
-    removed = before - len(fields)
-    if not len(fields):
-        call.database.delete(key)
-    return removed
+    call.database.update(key, fields)
+    return before - len(fields)

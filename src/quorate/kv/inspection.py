@@ -4,28 +4,33 @@ Their replies follow from the values alone, so that they are the same on every s
 those of a Redis with default settings, as programs expect them, and not how Quorate keeps values.
 """
 
-from collections.abc import Iterable
 from itertools import islice
-from zlib import crc32
 
 from quorate.kv.access import ANY
+from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
+from quorate.kv.hash_value import Hash
+from quorate.kv.hashed_dict import HashedDict
 from quorate.kv.help import help_on
+from quorate.kv.keyed import Keyed
 from quorate.kv.keyspace import Call
+from quorate.kv.list_value import List
+from quorate.kv.packing import KEY_BYTES
 from quorate.kv.replies import Reply
+from quorate.kv.set_value import Set
+from quorate.kv.sorted_value import SortedSet
 from quorate.kv.syntax import parse_integer
-from quorate.kv.values import Hash, String, Value
+from quorate.kv.values import String, Value
 
 INSPECTION = Family("generic", "How values are kept")
 
 _MAX_EMBEDDED = 44
 _MAX_LISTPACK = 512
 _MAX_LISTPACK_VALUE = 64
-_KEY_BYTES = 120
-"""Measured memory of a key with a string, without their own bytes."""
+_MAX_LISTPACK_BYTES = 8192
+_LISTED_BYTES = 2
 _FIELD_BYTES = 110
-"""The same of a field of a hash."""
 _SAMPLES = 5
 MAX_SAMPLES = 1_000
 """`MEMORY USAGE` looks at no more fields, for others wait meanwhile."""
@@ -43,36 +48,43 @@ _MEMORY_HELP = {
 
 def _encoding(value: Value) -> bytes:
     if isinstance(value, String):
-        if len(value) <= 20:
-            try:
-                parse_integer(bytes(value))
-            except CommandError:
-                return b"embstr"
+        if len(value) <= 20 and _is_integer(bytes(value)):
             return b"int"
         return b"embstr" if len(value) <= _MAX_EMBEDDED else b"raw"
-    is_small = len(value) <= _MAX_LISTPACK and not any(
-        len(word) > _MAX_LISTPACK_VALUE for pair in _pairs(value) for word in pair
-    )
-    return b"listpack" if is_small else b"hashtable"
+    if isinstance(value, List):
+        is_small = value.content_bytes + _LISTED_BYTES * len(value) <= _MAX_LISTPACK_BYTES
+        return b"listpack" if is_small else b"quicklist"
+    assert isinstance(value, Keyed)
+    large = b"skiplist" if isinstance(value, SortedSet) else b"hashtable"
+    if len(value) > _MAX_LISTPACK:
+        return large
+    words = value.names()
+    if isinstance(value, Set) and all(map(_is_integer, words)):
+        return b"intset"
+    if isinstance(value, Hash):
+        words += [value.get(field) or b"" for field in words]
+    elif value.is_hashed:
+        return large
+    if max(map(len, words)) > _MAX_LISTPACK_VALUE:
+        return large
+    return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
 
 
-def _pairs(value: Hash) -> list[tuple[bytes, bytes]]:
-    if isinstance(value, dict):
-        return [*value.items()]
-    return [(field, content) for _, field, content in value.items()]
+def _is_integer(word: bytes) -> bool:
+    try:
+        parse_integer(word)
+    except CommandError:
+        return False
+    return True
 
 
-def memory_of(key: bytes, value: Value, samples: int = _SAMPLES) -> int:
-    """Returns about how many bytes a key takes up, by some fields if it is a hash."""
-    if isinstance(value, String):
-        return _KEY_BYTES + len(key) + len(value)
-    if isinstance(value, dict):  # in the order that it would have as a large one
-        fields = sorted(value, key=lambda field: (crc32(field), field))
-        pairs: Iterable[tuple[bytes, bytes]] = ((field, value[field]) for field in fields)
-    else:
-        pairs = ((field, content) for _, field, content in value.items())
-    sizes = [len(field) + len(content) for field, content in islice(pairs, samples)]
-    return _KEY_BYTES + len(key) + len(value) * (_FIELD_BYTES + sum(sizes) // len(sizes))
+def _sampled_memory(key: bytes, value: Value, samples: int) -> int:
+    """Returns the reply to `MEMORY USAGE` before level 5, by some fields if it is a hash."""
+    if not isinstance(value, Hash):
+        return KEY_BYTES + len(key) + len(value)
+    fields = value.members if isinstance(value.members, HashedDict) else HashedDict(value.members)
+    sizes = [len(field) + len(content) for _, field, content in islice(fields.items(), samples)]
+    return KEY_BYTES + len(key) + len(value) * (_FIELD_BYTES + sum(sizes) // len(sizes))
 
 
 def _unknown(command: str, word: bytes) -> CommandError:
@@ -133,5 +145,7 @@ def memory(call: Call, subcommand: bytes, *arguments: bytes) -> Reply:
         if samples < 0:
             raise CommandError("syntax error")
         samples = min(samples or MAX_SAMPLES, MAX_SAMPLES)
+    if call.level >= COLLECTIONS_LEVEL:
+        return call.database.size_of(key)
     value = call.database.get(key)
-    return None if value is None else memory_of(key, value, samples)
+    return None if value is None else _sampled_memory(key, value, samples)

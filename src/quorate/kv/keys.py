@@ -186,7 +186,7 @@ def _type(call: Call, key: bytes) -> str:
 @KEYS.command(
     "TYPE key",
     "readonly fast",
-    "The type of a value: string or hash; none if the key does not exist.",
+    "The type of a value: string, list, hash, set or zset; none if the key does not exist.",
     level=2,
     keys="-",
 )

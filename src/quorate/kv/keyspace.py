@@ -1,9 +1,12 @@
 """All databases of a server, and what a command gets beside its arguments."""
 
+from typing import Final, TypeVar
+
+from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
 from quorate.kv.errors import CommandError
 from quorate.kv.syntax import Options
-from quorate.kv.values import LargeHash, Leftovers
+from quorate.kv.values import Leftovers, wrong_type
 
 DATABASES = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
@@ -19,6 +22,12 @@ MAX_FREED = 200
 """With one entry no more are freed, however long after the one before it comes."""
 FREED_PER_STEP = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
+_WAITING_VALUES = 64
+
+MAX_STEPS: Final = 2_000_000
+"""The work that a command or a transaction may do on collections; see `Call.spend`."""
+
+CollectionT = TypeVar("CollectionT", bound=Collection)
 
 _MASK = 2**64 - 1
 NO_OPTIONS: Options = {}
@@ -60,14 +69,22 @@ class Keyspace:
     Attributes:
         clock: by which keys expire.
         databases: by number.
+        max_memory: while `size` is above this, writes that may add data are refused; 0 for no
+            limit.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
+        self.max_memory = 0
         self.clock = Clock()
-        self._removed: list[LargeHash | Leftovers] = []
+        self._removed: list[Collection | Leftovers] = []
         self._dropped: list[Database] = []
         self.databases = [Database(self.clock, self._removed) for _ in range(DATABASES)]
+
+    @property
+    def size(self) -> int:
+        """The computed memory of all keys, in bytes."""
+        return sum(database.size for database in self.databases)
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""
@@ -106,14 +123,19 @@ class Keyspace:
         count = min(FREED_PER_MS * elapsed_ms, MAX_FREED)
         for database in self.databases:
             count -= database.free_expired(count)
+            count -= database.free_expired_fields(count)
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 
     def free(self) -> bool:
         """Frees some keys of dropped databases or large values. Returns whether there are more."""
-        of_kind: list[LargeHash | Leftovers] | list[Database] = self._removed or self._dropped
-        if of_kind and not of_kind[0].free(FREED_PER_STEP):
-            del of_kind[0]
-        return bool(self._removed or self._dropped)
+        removed, dropped = self._removed, self._dropped
+        if not removed and dropped and not dropped[0].free(FREED_PER_STEP):
+            del dropped[0]
+        # More steps while many values wait: else commands could remove them faster than this.
+        for _ in range(1 + max(0, len(removed) - _WAITING_VALUES)):
+            if removed and not removed[0].free(FREED_PER_STEP):
+                del removed[0]
+        return bool(removed or dropped)
 
 
 class Call:
@@ -130,15 +152,19 @@ class Call:
         index: of the entry being applied.
         position: of the command in the entry; negative for reads.
         max_reply_bytes: a reply must not be larger.
+        level: in force.
+        steps: how much work the command, or its transaction, has done.
     """
 
     __slots__ = (
         "database",
         "index",
         "keyspace",
+        "level",
         "max_reply_bytes",
         "options",
         "position",
+        "steps",
         "time_ms",
     )
 
@@ -150,9 +176,40 @@ class Call:
         self.index = 0
         self.position = 0
         self.max_reply_bytes = 0
+        self.level = 1
+        self.steps = 0
+
+    def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
+        """Returns the collection in a key; a new, empty one if the key does not exist.
+
+        Change it between `Database.prepare_change` and `Database.update`. Two calls for one key may
+        return one object or two.
+
+        Raises:
+            CommandError: the key holds another type.
+        """
+        value = self.database.get(key)
+        if value is None:
+            return kind()
+        if not isinstance(value, kind):
+            raise wrong_type()
+        return value
+
+    def spend(self, steps: int) -> None:
+        """Counts work that grows with a collection, before it is done and anything has changed.
+
+        A step takes about 0.15 microseconds. The limit keeps a command shorter than an election
+        timeout. Steps follow from the data and the arguments alone.
+        """
+        if self.steps + steps > MAX_STEPS:
+            raise CommandError(
+                "too many members for one command or transaction: take them in parts, by ranges "
+                "or with HSCAN, SSCAN or ZSCAN"
+            )
+        self.steps += steps
 
     def check_reply(self, length: int) -> None:
-        """Refuses a read if its reply would have this many bytes and that is too many."""
+        """Refuses a command if its reply would have this many bytes and that is too many."""
         if length > self.max_reply_bytes:
             limit = self.max_reply_bytes
             raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")

@@ -9,7 +9,10 @@ from collections.abc import Iterator
 import msgspec
 
 from quorate.kv import level1, sections, transactions
+from quorate.kv.access import categories_of
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import (
     DEFAULT_MAX_VALUE_BYTES,
@@ -23,6 +26,7 @@ from quorate.kv.requests import (
     DROPPED_REPLY,
     OK_REPLY,
     Request,
+    SetMaxMemory,
     Transaction,
     encode_reply,
 )
@@ -59,7 +63,7 @@ class KeyValueMachine:
         """Begins with the next entry of the log; see `LeveledMachine`."""
         if level > 1:
             if level != self._level:
-                self._level = level
+                self._level = self._call.level = level
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._call.index = self._keyspace.clock.index = index
@@ -90,6 +94,7 @@ class KeyValueMachine:
         if (
             isinstance(decoded, level1.Put)
             and self._trusts_anonymous
+            and not keyspace.max_memory
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
             # By far the most frequent: this saves a call.
@@ -102,7 +107,9 @@ class KeyValueMachine:
                 return self._execute_transaction(decoded)
             if isinstance(decoded, (SetUser, DeleteUsers, SetAdmin)):
                 return self._change_users(decoded)
-            if self._trusts_anonymous:
+            if isinstance(decoded, SetMaxMemory):
+                return self._set_max_memory(decoded)
+            if self._trusts_anonymous and not keyspace.max_memory:
                 return level1.apply(decoded, keyspace)
             return self._execute(as_request(decoded))
         except CommandError as error:
@@ -115,6 +122,17 @@ class KeyValueMachine:
         if users != self.users:
             self._set_users(msgspec.structs.replace(users, index=self._call.index))
         return encode_reply(reply)
+
+    def _set_max_memory(self, change: SetMaxMemory) -> bytes:
+        if self._level < COLLECTIONS_LEVEL:
+            return level1.MALFORMED
+        self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
+        self._keyspace.max_memory = change.size
+        return OK_REPLY
+
+    def _check_memory(self, command: Command) -> None:
+        if "denyoom" in command.flags and self._keyspace.size > self._keyspace.max_memory:
+            raise CommandError("command not allowed when used memory > 'maxmemory'.", code="OOM")
 
     def _set_users(self, users: Users) -> None:
         self.users = users
@@ -138,6 +156,10 @@ class KeyValueMachine:
             return level1.MALFORMED
         if self._must_check(transaction.user):
             transactions.check(transaction, self.users.find(transaction.user))
+        if self._keyspace.max_memory:
+            for _, words in transaction.calls:
+                self._check_memory(transactions.TRANSACTED[words[0]])
+        self._call.steps = 0
         if transactions.is_outdated(transaction, self._keyspace):
             return encode_reply(NULL_ARRAY)
         budget = transactions.Budget()
@@ -159,6 +181,10 @@ class KeyValueMachine:
             return level1.MALFORMED
         if self._must_check(request.user):
             self.users.find(request.user).check(command, words)
+        if self._keyspace.max_memory:
+            self._check_memory(command)
+        if command.level >= COLLECTIONS_LEVEL:
+            call.steps, call.max_reply_bytes = 0, LARGEST_VALUE_BYTES
         reply = command.execute(call, words)
         return OK_REPLY if reply is OK else encode_reply(reply)
 
@@ -168,6 +194,7 @@ class KeyValueMachine:
         call.database = self._keyspace.databases[query.database]
         call.time_ms = self._date_ms
         call.max_reply_bytes = query.max_reply_bytes
+        call.steps = 0
         self._queries -= 1
         call.position = self._queries  # reads between two entries get random numbers of their own
         user = query.user

@@ -1,5 +1,6 @@
 """Replies of commands, as values. Each connection encodes them in its version of the protocol."""
 
+import enum
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
@@ -31,9 +32,32 @@ class NullArray(msgspec.Struct, frozen=True, gc=False):
     """Null where an array was expected, which RESP2 tells from other nulls."""
 
 
+class DoubleText(msgspec.Struct, frozen=True, gc=False):
+    """A double that is sent with exactly these digits."""
+
+    text: bytes
+
+
+class Shape(enum.IntEnum):
+    """What RESP3 makes of a flat array. The numbers are those of the stored replies."""
+
+    SET = 5
+    MAP = 6
+    """Each key stands before its value."""
+    PAIRS = 7
+    """An array of arrays of two."""
+
+
+class Shaped(msgspec.Struct, frozen=True, gc=False):
+    """A reply that is a flat array in RESP2."""
+
+    shape: Shape
+    items: Sequence[bytes | int | float | None]
+
+
 Reply: TypeAlias = (
-    "int | bytes | str | ErrorReply | SimpleString | NullArray | Sequence[Reply] "
-    "| Mapping[str, Reply] | None"
+    "int | float | bytes | str | ErrorReply | SimpleString | NullArray | DoubleText | Shaped "
+    "| Sequence[Reply] | Mapping[str, Reply] | None"
 )
 """What a command answers. A str is sent as a bulk string in UTF-8."""
 

@@ -10,7 +10,17 @@ from typing import Annotated, Any
 import msgspec
 
 from quorate.kv.errors import MalformedError
-from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, NullArray, Reply, SimpleString
+from quorate.kv.replies import (
+    NULL_ARRAY,
+    OK,
+    DoubleText,
+    ErrorReply,
+    NullArray,
+    Reply,
+    Shape,
+    Shaped,
+    SimpleString,
+)
 
 OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
@@ -60,6 +70,15 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     calls: list[tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]]
 
 
+class SetMaxMemory(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10
+):
+    """`CONFIG SET maxmemory`, from level 5 on; see `Request` and `Keyspace.max_memory`."""
+
+    user: str
+    size: Annotated[int, msgspec.Meta(ge=0)]
+
+
 class Failure(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
 ):
@@ -81,10 +100,15 @@ class Answer(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     value: Any
 
 
-_STATUS, _ERROR, _NULL_ARRAY = 1, 2, 3  # MessagePack extensions
+_STATUS, _ERROR, _NULL_ARRAY, _DOUBLE_TEXT = 1, 2, 3, 4  # MessagePack extensions, as is `Shape`
+_SHAPES = frozenset(Shape)
 
 
-def _unpack(code: int, data: memoryview) -> SimpleString | ErrorReply | NullArray:
+def _unpack(code: int, data: memoryview) -> Reply:
+    if code in _SHAPES:
+        return Shaped(Shape(code), _items_decoder.decode(data))
+    if code == _DOUBLE_TEXT:
+        return DoubleText(bytes(data))
     if code == _NULL_ARRAY:
         return NULL_ARRAY
     text = str(data, "utf-8")
@@ -95,6 +119,7 @@ def _unpack(code: int, data: memoryview) -> SimpleString | ErrorReply | NullArra
 
 
 _encoder = msgspec.msgpack.Encoder()
+_items_decoder = msgspec.msgpack.Decoder(list[bytes | int | float | None])
 _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec.msgpack.Decoder(
     int | Failure | Answer | None, ext_hook=_unpack
 )
@@ -121,8 +146,12 @@ def encode_reply(reply: Reply) -> bytes:
 
 def _pack(reply: Reply) -> object:
     match reply:
-        case None | int() | bytes() | str():
+        case bytes() | None | int() | float() | str():
             return reply
+        case Shaped(shape, items):
+            return msgspec.msgpack.Ext(int(shape), _encoder.encode(items))
+        case DoubleText(digits):
+            return msgspec.msgpack.Ext(_DOUBLE_TEXT, digits)
         case SimpleString(text):
             return msgspec.msgpack.Ext(_STATUS, text.encode())
         case ErrorReply():

@@ -2,15 +2,22 @@
 
 import hashlib
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 
 from quorate.kv.changes import Changes
-from quorate.kv.database import DatabaseWalk
+from quorate.kv.collection import Collection
+from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.errors import MalformedError
+from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Keyspace
+from quorate.kv.list_value import List
+from quorate.kv.packing import unpack
+from quorate.kv.set_value import Set
+from quorate.kv.sorted_value import SortedSet
 from quorate.kv.users import Users
-from quorate.kv.values import LargeHash, String, encodable, with_deadline
+from quorate.kv.values import Packed, String, encodable, with_deadline
 
 SECTION_BYTES = 64 * 1024
 """A section ends with the value that reaches this."""
@@ -18,10 +25,10 @@ SECTION_BYTES = 64 * 1024
 _ITEM_BYTES = 12
 """About how many bytes an item takes in a section beside its key and value."""
 
-_LargePart = tuple[dict[bytes, bytes]]
-"""Some fields of a large hash. The parts of a hash follow each other."""
-_Item = tuple[bytes, bytes | dict[bytes, bytes] | _LargePart, int]
-"""Key, value and deadline, or 0 if the key does not expire."""
+_Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
+"""Key, a string or a part of a collection, and deadline or 0. Parts follow each other."""
+
+_KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -34,6 +41,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         items: in the order of their hashes.
         changes: when the keys changed; only in the last section of each database.
         users: in a section of their own, if they have ever changed.
+        max_memory: in a section of its own, if there is a limit.
     """
 
     max_value_bytes: int
@@ -42,6 +50,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     items: list[_Item]
     changes: Changes | None = None
     users: Users | None = None
+    max_memory: int = 0
 
 
 _NO_CHANGES = Changes()
@@ -57,10 +66,13 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
         if number == 0 or not database.is_unused or database.changes != _NO_CHANGES
     ]
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
+    max_memory = keyspace.max_memory
 
     def sections() -> Iterator[bytes]:
         if users.index:
             yield _encoder.encode((*head, 0, [], None, users))
+        if max_memory:
+            yield _encoder.encode((*head, 0, [], None, None, max_memory))
         for database, walk, changes in walks:
             items: list[object] = []
             size = 0
@@ -89,34 +101,23 @@ def _parts(walk: DatabaseWalk) -> Iterator[tuple[object, int]]:
             size = len(key) + _ITEM_BYTES
             if isinstance(value, String):
                 yield (key, encodable(value), deadline_ms), size + len(value)
-            elif isinstance(value, dict):
-                for fields, fields_bytes in _split(value):
-                    yield (key, fields, deadline_ms), size + fields_bytes
+            elif isinstance(value, Packed):
+                yield (key, msgspec.Raw(value.data), deadline_ms), size + len(value.data)
             else:
-                for bucket in value:
-                    for fields, fields_bytes in _split(bucket):
-                        yield (key, (fields,), deadline_ms), size + fields_bytes
+                for part, part_bytes in value:
+                    yield (key, part, deadline_ms), size + part_bytes
 
 
-def _split(fields: dict[bytes, bytes]) -> Iterator[tuple[dict[bytes, bytes], int]]:
-    """Yields the fields in parts that are no longer than a section, with their sizes."""
-    part: dict[bytes, bytes] = {}
-    size = 0
-    for field, value in fields.items():
-        part[field] = value
-        size += len(field) + len(value) + _ITEM_BYTES
-        if size >= SECTION_BYTES:
-            yield part, size
-            part, size = {}, 0
-    if part:
-        yield part, size
+def _kind_of(part: object) -> type[Collection]:
+    tag = part[0] if isinstance(part, list) and part else None
+    return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
 
 
 def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     """Adds one section of a snapshot to a new keyspace; returns the users if it has them.
 
     Raises:
-        MalformedError: the bytes are not a section. Nothing was added.
+        MalformedError: the bytes are not a section.
     """
     try:
         contents = _decoder.decode(section)
@@ -128,10 +129,13 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     for key, value, deadline_ms in contents.items:
         if isinstance(value, bytes):
             database.set(key, value, deadline_ms or None)
-        elif isinstance(value, dict):
-            database.restore_hash(key, value, deadline_ms, new=dict)
-        else:
-            database.restore_hash(key, value[0], deadline_ms, new=LargeHash)
+            continue
+        try:
+            database.restore_part(key, _kind_of(value), value, deadline_ms or None)
+        except (ValueError, OverflowError) as error:
+            raise MalformedError(f"not a part of a collection: {error}") from error
+    if contents.max_memory:
+        keyspace.max_memory = contents.max_memory
     if contents.changes is not None:
         database.changes = contents.changes
     return contents.users
@@ -142,16 +146,19 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
     checksum = hashlib.sha256(_encoder.encode((keyspace.max_value_bytes, keyspace.clock.now_ms)))
     if users.index:
         checksum.update(_encoder.encode(users))
+    if keyspace.max_memory:
+        checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))
         for key_hash, key, stored in database.items():
-            value, deadline_ms = with_deadline(stored)
+            kept, deadline_ms = with_deadline(stored)
+            value = unpack(kept)
             head = (number, key_hash, key, deadline_ms)
             if isinstance(value, String):
                 checksum.update(_encoder.encode((*head, encodable(value))))
                 continue
-            checksum.update(_encoder.encode((*head, len(value), isinstance(value, dict))))
-            for item in value.items():
+            checksum.update(_encoder.encode((*head, *value.digest_head())))
+            for item in value.digest_items():
                 checksum.update(_encoder.encode(item))
     return checksum.digest()

@@ -280,7 +280,6 @@ def setrange(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
         return len(old or b"")
     if start + len(value) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
-    string = call.database.growing(key)
-    string.extend(bytes(max(0, start - len(string))))
+    string = call.database.growing(key, start + len(value))
     string[start : start + len(value)] = value
     return len(string)

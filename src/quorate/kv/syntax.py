@@ -5,7 +5,7 @@ how many arguments there may be, where the keys are, which options exist and exc
 what `COMMAND DOCS` answers.
 
 Words in capitals are sent as they are, the others are names of arguments. What is in brackets may
-be missing. `key [key ...]` stands for one or several.
+be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for one of both.
 """
 
 import re
@@ -51,6 +51,7 @@ class Syntax:
     Args:
         text: as in the documentation of Redis.
         unknown_option: the error for one; `{}` stands for what was sent.
+        is_raw: whether the command reads its arguments itself, and only their number is checked.
 
     Attributes:
         text: the line that it was made from.
@@ -62,10 +63,13 @@ class Syntax:
             The last one counts from the end if it is negative. All are 0 if there is no key.
     """
 
-    def __init__(self, text: str, unknown_option: str = "syntax error") -> None:
+    def __init__(
+        self, text: str, unknown_option: str = "syntax error", *, is_raw: bool = False
+    ) -> None:
+        self._is_raw = is_raw
         self.text = text
         self._unknown_option = unknown_option
-        words = re.findall(r"[\[\]|]|[^\s\[\]|]+", text)
+        words = re.findall(r"[\[\]|<>]|[^\s\[\]|<>]+", text)
         self.name: str = words[0].lower()
         self.arguments, rest = parse_arguments(words[1:])
         assert not rest, f"brackets in {text!r}"
@@ -82,12 +86,16 @@ class Syntax:
             if argument.name in INTEGERS | DATES
         ]
         self._options = dict(self._find_options())
-        self.plain_length = 0 if self._integers else self._fixed
+        self.plain_length = 0 if self._integers and not is_raw else self._fixed
 
     def _find_keys(self) -> tuple[int, int, int]:
         position = 1
         first = last = step = 0
         for argument in self.arguments:
+            if self._is_raw and (
+                argument.name == "numkeys" or argument.token or argument.is_choice
+            ):
+                break  # further keys have no fixed positions
             names = [part.name for part in argument.parts] or [argument.name]
             if names[0] in KEYS:
                 first, last, step = first or position, position, len(names)
@@ -118,6 +126,8 @@ class Syntax:
         if given == self.plain_length:
             return [*words[1:]], {}
         self.check_length(words)
+        if self._is_raw:
+            return [*words[1:]], {}
         if self._step:
             if (given - self._fixed) % self._step:
                 raise self._wrong_number

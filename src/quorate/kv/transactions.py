@@ -5,13 +5,14 @@ command that fails changes nothing, and the others take effect all the same.
 """
 
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.common_bytes import lcs_work
 from quorate.kv.definition import Command, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.inspection import MAX_SAMPLES
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import Call, Keyspace
-from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
+from quorate.kv.replies import OK, ErrorReply, Reply, Shaped, SimpleString
 from quorate.kv.requests import Transaction
 from quorate.kv.users import User
 from quorate.kv.values import String
@@ -114,10 +115,11 @@ def execute(call: Call, words: list[bytes], budget: Budget) -> Reply:
             call.check_reply(_length(call, key))
         reply = command.execute(call, words)
         size = _size(reply)
-        call.check_reply(size)
+        if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
+            call.check_reply(size)
     except CommandError as error:
         return ErrorReply(error.code, error.text)
-    budget.reply_bytes -= size
+    budget.reply_bytes = max(0, budget.reply_bytes - size)
     return reply
 
 
@@ -155,4 +157,6 @@ def _work(call: Call, command: Command, words: list[bytes]) -> int:
 def _size(reply: Reply) -> int:
     if isinstance(reply, bytes):
         return len(reply)
+    if isinstance(reply, Shaped):
+        return _size(reply.items)
     return sum(map(_size, reply)) if isinstance(reply, list | tuple) else 0

@@ -1,16 +1,12 @@
-"""What a key can hold.
-
-A value that can grow large changes in place, and is walked over by snapshots and freed in steps, so
-that no command waits for a million members. Small ones are plain dicts: they take little memory,
-and the garbage collector does not look at them.
-"""
+"""What a key can hold, and the forms in which a database keeps it."""
 
 from typing import TypeAlias
 
 import msgspec
 
+from quorate.kv.collection import Collection
 from quorate.kv.errors import CommandError
-from quorate.kv.hashed_dict import LAST_TAKEN, HashedDict
+from quorate.kv.hashed_dict import LAST_TAKEN
 
 
 class Growing(bytearray):
@@ -27,10 +23,20 @@ class Growing(bytearray):
         self.walks = walks
 
 
-class LargeHash(HashedDict[bytes]):
-    """Values by field, in the order of `HashedDict`."""
+class Packed(msgspec.Struct, frozen=True, gc=False):
+    """A small collection as one string, which takes a fraction of the memory.
 
-    __slots__ = ()
+    Each command on it gets a collection of its own, and the database packs that again.
+
+    Attributes:
+        kind: of the collection.
+        data: its only part, encoded.
+        content_bytes: of the collection.
+    """
+
+    kind: type[Collection]
+    data: bytes
+    content_bytes: int
 
 
 class Leftovers(list[tuple[bytes, bytes, object]]):
@@ -46,9 +52,8 @@ class Leftovers(list[tuple[bytes, bytes, object]]):
 
 
 String: TypeAlias = bytes | Growing
-Hash: TypeAlias = dict[bytes, bytes] | LargeHash
-"""A hash begins as a dict, in the order in which fields were added. It never becomes one again."""
-Value: TypeAlias = String | Hash
+Value: TypeAlias = String | Collection
+Kept: TypeAlias = Value | Packed
 
 
 class Expiring(msgspec.Struct, frozen=True, gc=False):
@@ -59,21 +64,21 @@ class Expiring(msgspec.Struct, frozen=True, gc=False):
         deadline_ms: the key is gone from the first entry on that is at or after this time.
     """
 
-    value: Value
+    value: Kept
     deadline_ms: int
 
 
-Stored: TypeAlias = Value | Expiring
+Stored: TypeAlias = Kept | Expiring
 
 
-def with_deadline(stored: Stored) -> tuple[Value, int]:
+def with_deadline(stored: Stored) -> tuple[Kept, int]:
     """Returns a value, and when it expires; 0 if it does not."""
     return (stored.value, stored.deadline_ms) if isinstance(stored, Expiring) else (stored, 0)
 
 
 def type_of(value: Value) -> str:
     """Returns the type, as Redis names it."""
-    return "string" if isinstance(value, String) else "hash"
+    return "string" if isinstance(value, String) else value.type_name
 
 
 def copy_of(value: Value) -> Value:

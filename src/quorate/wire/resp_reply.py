@@ -7,7 +7,8 @@ nested reply. This module does not know which reply a command has.
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal, TypeAlias
 
-from quorate.kv.replies import ErrorReply, NullArray, Reply, SimpleString
+from quorate.kv.doubles import format_double
+from quorate.kv.replies import DoubleText, ErrorReply, NullArray, Reply, Shape, Shaped, SimpleString
 
 RespVersion: TypeAlias = Literal[2, 3]
 """The protocol of a connection: 2 until the client sends `HELLO 3`."""
@@ -58,6 +59,12 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:
     match reply:
         case int():
             return encode_integer(reply)
+        case float():
+            return _encode_double(format_double(reply), version)
+        case DoubleText():
+            return _encode_double(reply.text, version)
+        case Shaped():
+            return _encode_shaped(reply.shape, reply.items, version)
         case None:
             return encode_null(version)
         case str():
@@ -69,9 +76,23 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:
         case NullArray():
             return _NULL_ARRAY[version]
         case Mapping():
-            items = [encode_reply(item, version) for pair in reply.items() for item in pair]
-            if version == 3:
-                return b"%%%d\r\n%b" % (len(reply), b"".join(items))
-            return encode_array(items)
+            return _encode_shaped(
+                Shape.MAP, [item for pair in reply.items() for item in pair], version
+            )
         case _:
             return encode_array([encode_reply(item, version) for item in reply])
+
+
+def _encode_double(text: bytes, version: RespVersion) -> bytes:
+    return encode_bulk(text) if version == 2 else b",%b\r\n" % text
+
+
+def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion) -> bytes:
+    items = [encode_reply(item, version) for item in replies]
+    if version == 2:
+        return encode_array(items)
+    if shape is Shape.SET:
+        return b"~%d\r\n%b" % (len(items), b"".join(items))
+    if shape is Shape.MAP:
+        return b"%%%d\r\n%b" % (len(items) // 2, b"".join(items))
+    return encode_array([b"*2\r\n%b%b" % (items[n - 1], items[n]) for n in range(1, len(items), 2)])

@@ -1,0 +1,102 @@
+"""What lists, hashes, sets and sorted sets have in common, as a database needs it.
+
+A collection changes in place. Snapshots walk over it and its memory is freed in steps, so that no
+command waits for a million members. Whatever it returns follows from the commands that made it,
+never from how it is laid out in memory: that may differ after a restore.
+"""
+
+from collections.abc import Iterator
+from typing import Any, ClassVar, Final
+
+COLLECTIONS_LEVEL: Final = 5
+"""Before this level there are only hashes, with six commands."""
+
+PART_BYTES: Final = 64 * 1024
+"""A part for a snapshot ends with the member that reaches this."""
+ENCODED_MEMBER_BYTES: Final = 12
+"""About how many bytes a member takes in a part, beside its own."""
+
+MAX_PACKED_MEMBERS: Final = 32
+MAX_PACKED_BYTES: Final = 1024
+"""A collection up to both is kept as one string (`values.Packed`). They belong to level 5."""
+
+Parts = Iterator[tuple[object, int]]
+"""Parts as MessagePack encodes them, each with about its size in bytes."""
+
+
+class Collection:
+    """The base of all four.
+
+    Attributes:
+        type_name: as Redis names it.
+        member_bytes: measured memory of a member, without its own bytes. It belongs to level 5.
+        content_bytes: the length of all members and their values.
+        counted_bytes: what its database has counted for it.
+        counted_deadline_ms: the `next_deadline_ms` that its database knows; 0 for none.
+    """
+
+    type_name: ClassVar[str] = ""
+    member_bytes: ClassVar[int] = 0
+
+    def __init__(self) -> None:
+        self.content_bytes = 0
+        self.counted_bytes = 0
+        self.counted_deadline_ms = 0
+
+    def __len__(self) -> int:
+        raise NotImplementedError
+
+    @property
+    def size(self) -> int:
+        """Its computed memory in bytes, which is the same on every server."""
+        return self.content_bytes + self.member_bytes * len(self)
+
+    @property
+    def is_small(self) -> bool:
+        """Whether its database keeps it packed."""
+        return (
+            len(self) <= MAX_PACKED_MEMBERS
+            and self.content_bytes <= MAX_PACKED_BYTES
+            and self.can_be_packed
+        )
+
+    @property
+    def can_be_packed(self) -> bool:
+        """Whether `packed` would return all of its state."""
+        return True
+
+    def packed(self) -> object:
+        """Returns a small collection as one part, without a copy."""
+        raise NotImplementedError
+
+    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        """Takes over what `packed` returned, in a new collection. Leaves `content_bytes` alone."""
+        raise NotImplementedError
+
+    def copy(self) -> "Collection":
+        """Returns an equal one that changes by itself."""
+        raise NotImplementedError
+
+    def walk(self) -> Parts:
+        """Returns the content as of now, while it changes. Only the newest walk goes on."""
+        raise NotImplementedError
+
+    def restore(self, part: object) -> None:
+        """Adds the next part of a walk.
+
+        Raises:
+            msgspec.ValidationError: it is no such part.
+        """
+        raise NotImplementedError
+
+    def digest_head(self) -> tuple[object, ...]:
+        """Returns what a checksum of the state has to cover beside the members."""
+        return len(self), self.type_name
+
+    def digest_items(self) -> Iterator[object]:
+        """Yields the members for such a checksum."""
+        raise NotImplementedError
+
+    def free(self, count: int) -> bool:
+        """Frees about `count` members; returns whether there are more. Only a walk may go on."""
+        raise NotImplementedError

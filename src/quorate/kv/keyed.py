@@ -1,0 +1,131 @@
+"""A collection of distinct members with a value for each: the base of hashes, sets, sorted sets.
+
+It begins as a dict, in the order in which members were added. Beyond `MAX_LISTED` members it
+becomes a `HashedDict`, in the order of that, and never a dict again. Snapshots keep both order and
+form.
+"""
+
+from collections.abc import Iterator
+from typing import Any, ClassVar, Final, Generic, TypeVar
+
+from quorate.kv.collection import (
+    ENCODED_MEMBER_BYTES,
+    PART_BYTES,
+    Collection,
+    Parts,
+)
+from quorate.kv.hashed_dict import HashedDict
+
+MAX_LISTED: Final = 128
+
+ValueT = TypeVar("ValueT")
+
+
+class Keyed(Collection, Generic[ValueT]):
+    """Values by member; none of them is None.
+
+    Attributes:
+        tag: the first item of its parts in snapshots.
+        members: read-only.
+    """
+
+    tag: ClassVar[int] = 0
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
+
+    def __len__(self) -> int:
+        return len(self.members)
+
+    def get(self, member: bytes) -> ValueT | None:
+        """Returns the value of a member, or None."""
+        return self.members.get(member)
+
+    def set(self, member: bytes, value: ValueT) -> ValueT | None:
+        """Adds a member or replaces its value. Returns the old value, or None."""
+        members = self.members
+        if isinstance(members, HashedDict):
+            old = members.set(member, value)
+        else:
+            old = members.get(member)
+            members[member] = value
+            if len(members) > MAX_LISTED:
+                self.members = HashedDict(members)
+        self.content_bytes += _length(value) + (len(member) if old is None else -_length(old))
+        return old
+
+    def pop(self, member: bytes) -> ValueT | None:
+        """Removes a member. Returns its value, or None if it did not exist."""
+        members = self.members
+        old = members.pop(member) if isinstance(members, HashedDict) else members.pop(member, None)
+        if old is not None:
+            self.content_bytes -= len(member) + _length(old)
+        return old
+
+    def names(self) -> list[bytes]:
+        """Returns all members, in order."""
+        members = self.members
+        return members.ordered_keys() if isinstance(members, HashedDict) else [*members]
+
+    # ------------------------------------------------------------------ for its database
+
+    @property
+    def is_hashed(self) -> bool:
+        return isinstance(self.members, HashedDict)
+
+    @property
+    def can_be_packed(self) -> bool:
+        return not self.is_hashed
+
+    def _part(self, members: object, *, is_hashed: bool) -> object:
+        return self.tag, members, is_hashed
+
+    def packed(self) -> object:
+        return self._part(self.members, is_hashed=False)
+
+    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        self.members = part[1]
+
+    def _fill(self, copy: "Keyed[ValueT]") -> None:
+        copy.members, copy.content_bytes = self.members.copy(), self.content_bytes
+
+    def walk(self) -> Parts:
+        members = self.members
+        if isinstance(members, HashedDict):
+            return self._parts(members.walk(), is_hashed=True)
+        return self._parts(iter([members.copy()]), is_hashed=False)
+
+    def _parts(self, buckets: Iterator[dict[bytes, ValueT]], *, is_hashed: bool) -> Parts:
+        for bucket in buckets:
+            part: dict[bytes, ValueT] = {}
+            size = 0
+            for member, value in bucket.items():
+                part[member] = value
+                size += len(member) + _length(value) + ENCODED_MEMBER_BYTES
+                if size >= PART_BYTES:
+                    yield self._part(part, is_hashed=is_hashed), size
+                    part, size = {}, 0
+            if part:
+                yield self._part(part, is_hashed=is_hashed), size
+
+    def _restore(self, members: dict[bytes, ValueT], *, is_hashed: bool) -> None:
+        if is_hashed and not len(self):
+            self.members = HashedDict()
+        for member, value in members.items():
+            self.set(member, value)
+
+    def digest_head(self) -> tuple[object, ...]:
+        return len(self), self.type_name, self.is_hashed
+
+    def digest_items(self) -> Iterator[object]:
+        members = self.members
+        return members.items() if isinstance(members, HashedDict) else iter(members.items())
+
+    def free(self, count: int) -> bool:
+        members = self.members
+        return isinstance(members, HashedDict) and members.free(count)
+
+
+def _length(value: object) -> int:
+    return len(value) if isinstance(value, bytes) else 0
