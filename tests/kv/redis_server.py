@@ -54,6 +54,12 @@ class Redis:
     def close(self):
         self._connection.close()
 
+    def execute_with(self, read, *words):
+        """Returns the reply as a function reads it from a file."""
+        self._connection.sendall(encode(*words))
+        with self._connection.makefile("rb") as file:
+            return read(file)
+
     def execute(self, *words):
         """Returns the reply; an error is a `hiredis.ReplyError`."""
         self._connection.sendall(encode(*words))

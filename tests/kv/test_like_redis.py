@@ -1,13 +1,12 @@
 """Generated commands have the replies of an unmodified Redis, and leave the same data."""
 
 import time
-from contextlib import closing
 
 import hiredis
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.kv.redis_server import VERSION, needs_redis, running_redis
+from tests.kv.comparison import call, flat
+from tests.kv.redis_server import VERSION, needs_redis
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
@@ -49,19 +48,6 @@ flags = st.sampled_from([(), ("NX",), ("XX",), ("GT",), ("lt",), ("XX", "GT"), (
 simple_flags = st.sampled_from([(), ("NX",), ("XX",), ("XX", "NX")])
 """Without comparisons of two times that are equal but for the moment of the command."""
 units = st.sampled_from([(), ("BYTE",), ("bit",), ("?",)])
-
-
-def flat(words):
-    """Returns the words of nested tuples and lists."""
-    if not isinstance(words, tuple | list):
-        return (words,)
-    return tuple(word for part in words for word in flat(part))
-
-
-def call(*parts):
-    """A command; a part is a name, or a strategy for one word or for a tuple of words."""
-    strategies = [st.just(part) if isinstance(part, str) else part for part in parts]
-    return st.tuples(*strategies).map(flat)
 
 
 pairs = st.lists(st.tuples(keys, values), min_size=1, max_size=3).map(
@@ -127,12 +113,6 @@ commands = st.one_of(
     call(st.sampled_from(["FLUSHDB", "DBSIZE"])),
     call("KEYS", st.sampled_from(["*", "a*", "[ab]", "?", "ha?h", "*a*", "\\a", "none"])),
 )
-
-
-@pytest.fixture(scope="module")
-def redis():
-    with running_redis() as connect, closing(connect()) as redis:
-        yield redis
 
 
 def run(server, words):
