@@ -51,13 +51,11 @@ class Hash(Keyed[bytes]):
         elif deadlines is not None and deadlines.pop(field) is not None and not len(deadlines):
             self.deadlines = None
 
-    def value_at(self, field: bytes, now_ms: int) -> bytes | None:
-        """Returns the value of a field; None if there is none, or if it has expired."""
+    def value_at(self, field: bytes, now_ms: int, /) -> bytes | None:
         deadline_ms = self.deadline(field)
         return self.get(field) if deadline_ms is None or deadline_ms > now_ms else None
 
-    def expired_at(self, now_ms: int) -> int:
-        """Returns how many of its fields have expired."""
+    def expired_at(self, now_ms: int, /) -> int:
         return 0 if self.deadlines is None else self.deadlines.rank_after(float(now_ms))
 
     # ------------------------------------------------------------------ for its database

@@ -22,6 +22,8 @@ from zlib import crc32
 
 from mypy_extensions import mypyc_attr
 
+from quorate.kv.ranks import Ranks, in_order
+
 BUCKET_KEYS = 256
 """A bucket with more keys is split."""
 MERGED_KEYS = 64
@@ -47,9 +49,21 @@ class HashedDict(Generic[ValueT]):
 
     Args:
         first: up to `BUCKET_KEYS` keys to begin with; it is taken over.
+
+    Attributes:
+        key_bytes: the length of all keys; read-only.
     """
 
-    __slots__ = ("_deepest", "_depths", "_directory", "_length", "_shift", "_walk")
+    __slots__ = (
+        "_deepest",
+        "_depths",
+        "_directory",
+        "_length",
+        "_ranks",
+        "_shift",
+        "_walk",
+        "key_bytes",
+    )
 
     def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
@@ -59,6 +73,8 @@ class HashedDict(Generic[ValueT]):
         self._deepest = 1  # how many buckets have one place
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
+        self._ranks: Ranks | None = None  # from the first call of `key_at` on
+        self.key_bytes = sum(map(len, self._directory[0]))
 
     def copy(self) -> Self:
         """Returns an equal one that changes by itself."""
@@ -70,6 +86,7 @@ class HashedDict(Generic[ValueT]):
         copy._depths = self._depths.copy()  # noqa: SLF001
         copy._shift, copy._deepest = self._shift, self._deepest  # noqa: SLF001
         copy._length = self._length  # noqa: SLF001
+        copy.key_bytes = self.key_bytes
         return copy
 
     def __len__(self) -> int:
@@ -101,6 +118,9 @@ class HashedDict(Generic[ValueT]):
         bucket[key] = value
         if old is None:
             self._length += 1
+            self.key_bytes += len(key)
+            if self._ranks is not None:
+                self._ranks.add(self._leaf(place), key)
             if len(bucket) > BUCKET_KEYS and self._depths[place] < _MAX_DEPTH:
                 self._split(place)
         return old
@@ -114,6 +134,9 @@ class HashedDict(Generic[ValueT]):
         if self._walk is not None:
             self._copy_for_walk(place)
         self._length -= 1
+        self.key_bytes -= len(key)
+        if self._ranks is not None:
+            self._ranks.remove(self._leaf(place), key)
         value = bucket.pop(key)
         if len(bucket) <= MERGED_KEYS and len(bucket) % _POPS_PER_MERGE == 0:
             self._merge(place)
@@ -123,6 +146,11 @@ class HashedDict(Generic[ValueT]):
         """Returns the first place of the bucket that has this one, and how many it has."""
         places = 1 << (_HASH_BITS - self._shift - self._depths[place])
         return place & -places, places
+
+    def _leaf(self, place: int) -> int:
+        """Returns the node in `Ranks` of the bucket that has this place."""
+        bits = _HASH_BITS - self._shift
+        return (1 << bits | place) >> (bits - self._depths[place])
 
     def _put(self, bucket: dict[bytes, ValueT], depth: int, first: int) -> None:
         """Enters a bucket in the directory, from its first place on."""
@@ -145,6 +173,8 @@ class HashedDict(Generic[ValueT]):
         shift = _HASH_BITS - depth
         for key, value in self._directory[place].items():
             halves[crc32(key) >> shift & 1][key] = value
+        if self._ranks is not None:
+            self._ranks.split(self._leaf(place), len(halves[0]), len(halves[1]))
         self._put(halves[0], depth, first)
         self._put(halves[1], depth, first + places // 2)
 
@@ -158,6 +188,9 @@ class HashedDict(Generic[ValueT]):
                 return
             if self._walk is not None:
                 self._copy_for_walk(other)
+            if self._ranks is not None:
+                self._ranks.drop(self._leaf(place))
+                self._ranks.drop(self._leaf(other))
             if places == 1:
                 self._deepest -= 2
             place = min(first, other)
@@ -198,11 +231,24 @@ class HashedDict(Generic[ValueT]):
         """Returns all keys in the order of `items`, and faster."""
         keys: list[bytes] = []
         for bucket in self.buckets():
-            keys += sorted(sorted(bucket), key=crc32)
+            keys += in_order(bucket)
         return keys
+
+    def key_at(self, rank: int) -> bytes:
+        """Returns `ordered_keys()[rank]`, in logarithmic time."""
+        ranks = self._ranks
+        if ranks is None:
+            leaves = {self._leaf(place): len(each) for place, each in enumerate(self._directory)}
+            ranks = self._ranks = Ranks(leaves)
+        leaf, within = ranks.find(rank)
+        places = len(self._directory)
+        first = (leaf << (places.bit_length() - leaf.bit_length())) - places
+        return ranks.order(leaf, self._directory[first])[within]
 
     def choose(self, below: Callable[[int], int]) -> bytes:
         """Returns a random key, each with the same probability.
+
+        It is slower than `key_at`, but its results for `RANDOMKEY` belong to level 2.
 
         Args:
             below: returns a random number that is less than its argument.
@@ -234,6 +280,8 @@ class HashedDict(Generic[ValueT]):
             first, _ = self._span(len(self._directory) - 1)
             if self._walk is not None:
                 self._copy_for_walk(first)
+            if self._ranks is not None:
+                self._ranks.drop(self._leaf(first))
             bucket = self._directory[first]
             while bucket and len(taken) < count:
                 taken.append(bucket.popitem())

@@ -68,6 +68,25 @@ class Keyed(Collection, Generic[ValueT]):
         members = self.members
         return members.ordered_keys() if isinstance(members, HashedDict) else [*members]
 
+    def member_at(self, position: int) -> bytes:
+        """Returns a member by its position in `members`."""
+        members = self.members
+        return members.key_at(position) if isinstance(members, HashedDict) else [*members][position]
+
+    @property
+    def name_bytes(self) -> int:
+        """The length of all members, without their values."""
+        members = self.members
+        return members.key_bytes if isinstance(members, HashedDict) else sum(map(len, members))
+
+    def value_at(self, member: bytes, _now_ms: int, /) -> ValueT | None:
+        """Returns the value of a member; None if there is none, or if it has expired."""
+        return self.get(member)
+
+    def expired_at(self, _now_ms: int, /) -> int:
+        """Returns how many members have expired and are not freed. Only fields of hashes expire."""
+        return 0
+
     # ------------------------------------------------------------------ for its database
 
     @property

@@ -8,6 +8,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.glob import glob_matches
 from quorate.kv.keyspace import DATABASES, Call
 from quorate.kv.replies import OK, Reply, SimpleString
+from quorate.kv.scanning import DEFAULT_COUNT, limit_count, parse_cursor
 from quorate.kv.syntax import parse_integer
 from quorate.kv.values import String, copy_of, type_of, wrong_type
 
@@ -15,9 +16,6 @@ KEYS = Family("generic", "Keys and databases")
 INTERNAL = Family("internal")
 """What a node itself asks for."""
 
-_LONGEST_CURSOR = 20
-_MAX_COUNT = 1_000
-"""`SCAN` looks at no more keys at a time, whatever its COUNT says, for others wait meanwhile."""
 _MAX_KEYS = 50_000
 """In a larger database, `KEYS` would take more than about 20 ms."""
 _MAX_COPIED = 100_000
@@ -25,9 +23,6 @@ _MAX_COPIED = 100_000
 _MAX_MATCHED = 5_000
 """The same for keys that have to be compared with more than the plain beginning of a pattern."""
 _plain_beginning = re.compile(rb"[^*?\[\\]*").match
-_MAX_PATTERN_BYTES = 1024
-_MAX_COMPARED_BYTES = 100_000
-"""For the same reason, a long pattern is compared with fewer keys at a time."""
 
 
 @KEYS.command(
@@ -203,19 +198,12 @@ def type_of_key(call: Call, key: bytes) -> Reply:
     is_slow=True,
 )
 def scan(call: Call, cursor: bytes) -> Reply:
-    if not cursor.isdigit() or len(cursor) > _LONGEST_CURSOR or int(cursor) >= 2**64:
-        raise CommandError("invalid cursor")
-    options = call.options
-    count, pattern, type_ = options.get("COUNT", 10), options.get("MATCH"), options.get("TYPE")
+    start, options = parse_cursor(cursor), call.options
+    count = options.get("COUNT", DEFAULT_COUNT)
+    pattern, type_ = options.get("MATCH"), options.get("TYPE")
     assert isinstance(count, int)
-    if count < 1:
-        raise CommandError("syntax error")
-    count = min(count, _MAX_COUNT)
-    if isinstance(pattern, bytes):
-        if len(pattern) > _MAX_PATTERN_BYTES:
-            raise CommandError(f"pattern exceeds maximum allowed size ({_MAX_PATTERN_BYTES} bytes)")
-        count = min(count, _MAX_COMPARED_BYTES // (len(pattern) + 1))
-    following, keys = call.database.scan(int(cursor), count)
+    count = limit_count(count, pattern if isinstance(pattern, bytes) else b"")
+    following, keys = call.database.scan(start, count)
     if isinstance(pattern, bytes):
         keys = [key for key in keys if glob_matches(pattern, key)]
     if isinstance(type_, bytes):

@@ -1,0 +1,80 @@
+"""Finds the key of a `HashedDict` that has a given number of keys before it: its *rank*.
+
+The buckets are the leaves of a binary tree over the bits of the hash. Node 1 is the root, and node
+n has the children 2n and 2n + 1. All of this is a cache: ranks follow from the keys alone.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from zlib import crc32
+
+
+def in_order(keys: Iterable[bytes]) -> list[bytes]:
+    """Returns keys in the order of their hashes, and then of their bytes."""
+    return sorted(sorted(keys), key=crc32)
+
+
+def _position(key: bytes) -> tuple[int, bytes]:
+    return crc32(key), key
+
+
+class Ranks:
+    """Counts the keys below each node, and sorts a bucket when it is first needed.
+
+    Args:
+        leaves: the number of keys in each bucket, by its node, from left to right.
+    """
+
+    def __init__(self, leaves: dict[int, int]) -> None:
+        self._orders: dict[int, list[bytes]] = {}
+        self._counts = counts = leaves.copy()
+        for leaf in leaves:
+            node = leaf
+            while node > 1 and node & 1:  # a right child completes its parent
+                counts[node >> 1] = counts[node - 1] + counts[node]
+                node >>= 1
+
+    def find(self, rank: int) -> tuple[int, int]:
+        """Returns the leaf that has a rank, and the rank within that leaf."""
+        node, counts = 1, self._counts
+        while (left := counts.get(2 * node)) is not None:
+            node *= 2
+            if rank >= left:
+                rank -= left
+                node += 1
+        return node, rank
+
+    def order(self, leaf: int, bucket: Iterable[bytes]) -> list[bytes]:
+        """Returns the keys of a leaf in order; read-only."""
+        order = self._orders.get(leaf)
+        if order is None:
+            order = self._orders[leaf] = in_order(bucket)
+        return order
+
+    def add(self, leaf: int, key: bytes) -> None:
+        """Counts a new key."""
+        self._count(leaf, 1)
+        if (order := self._orders.get(leaf)) is not None:
+            order.insert(bisect_left(order, _position(key), key=_position), key)
+
+    def remove(self, leaf: int, key: bytes) -> None:
+        """Stops counting a key."""
+        self._count(leaf, -1)
+        if (order := self._orders.get(leaf)) is not None:
+            del order[bisect_left(order, _position(key), key=_position)]
+
+    def _count(self, node: int, change: int) -> None:
+        counts = self._counts
+        while node:
+            counts[node] += change
+            node >>= 1
+
+    def split(self, leaf: int, left: int, right: int) -> None:
+        """Gives a leaf two children with these numbers of keys."""
+        self._orders.pop(leaf, None)
+        self._counts[2 * leaf], self._counts[2 * leaf + 1] = left, right
+
+    def drop(self, leaf: int) -> None:
+        """Removes a leaf. A node becomes a leaf when both of its children are removed."""
+        self._orders.pop(leaf, None)
+        self._counts.pop(leaf, None)
