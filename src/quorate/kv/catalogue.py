@@ -1,6 +1,6 @@
 """All commands on the data, by name in capitals."""
 
-from quorate.kv import bitfields, common_bytes  # noqa: F401 - add commands to their families
+from quorate.kv import bitfields, common_bytes, sorted_algebra, sorted_ranges, sorted_removal  # noqa: F401 - add commands to their families
 from quorate.kv.bits import BITS
 from quorate.kv.counters import COUNTERS
 from quorate.kv.definition import Command
@@ -8,9 +8,10 @@ from quorate.kv.expiry import EXPIRY
 from quorate.kv.hashes import HASHES
 from quorate.kv.inspection import INSPECTION
 from quorate.kv.keys import KEYS
+from quorate.kv.sorted_sets import SORTED_SETS
 from quorate.kv.strings import STRINGS
 
-FAMILIES = (STRINGS, COUNTERS, BITS, HASHES, KEYS, EXPIRY, INSPECTION)
+FAMILIES = (STRINGS, COUNTERS, BITS, HASHES, SORTED_SETS, KEYS, EXPIRY, INSPECTION)
 COMMANDS: dict[bytes, Command] = {
     name: command for family in FAMILIES for name, command in family.commands.items()
 }

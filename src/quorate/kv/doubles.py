@@ -6,20 +6,39 @@ from typing import Final
 
 _LONGEST: Final = 5 * 1024
 _LARGEST_WHOLE: Final = 2.0**62
-_decimal = re.compile(
-    rb"[+-]?(?:([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf|infinity)", re.IGNORECASE
+_PLAIN_DIGITS: Final = 20
+_number: Final = re.compile(
+    rb"[+-]?(?:([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]+)?"
+    rb"|0x([0-9a-f]+(?:\.[0-9a-f]*)?|\.[0-9a-f]+)(?:p[+-]?[0-9]+)?|inf|infinity)",
+    re.IGNORECASE,
 ).fullmatch
 
 
-def parse_double(text: bytes) -> float | None:
-    """Returns a decimal number or an infinity; None if the text is neither, or out of range."""
-    found = _decimal(text) if len(text) <= _LONGEST else None
+def parse_double(text: bytes, *, may_saturate: bool = False) -> float | None:
+    """Returns a decimal or hexadecimal number, or an infinity; None if the text is none of them.
+
+    Args:
+        text: without blanks.
+        may_saturate: whether a number out of range gives zero or an infinity, instead of None.
+    """
+    if len(text) <= _PLAIN_DIGITS and text.isdigit():  # by far the most frequent
+        return float(text)
+    found = _number(text) if len(text) <= _LONGEST else None
     if found is None:
         return None
-    number, digits = float(text), found[1]
-    if digits and (math.isinf(number) or (number == 0 and digits.strip(b"0."))):
-        return None
+    number = _from_hexadecimal(text) if found[2] else float(text)
+    if (number == 0 or math.isinf(number)) and not may_saturate:
+        digits = found[1] or found[2] or b""
+        if digits.strip(b"0."):
+            return None
     return number
+
+
+def _from_hexadecimal(text: bytes) -> float:
+    try:
+        return float.fromhex(text.decode())
+    except OverflowError:
+        return -math.inf if text.startswith(b"-") else math.inf
 
 
 def format_double(number: float) -> bytes:

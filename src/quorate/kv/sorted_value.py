@@ -1,16 +1,23 @@
-"""A sorted set: members with scores, in the order of the scores and then of their bytes."""
+"""A sorted set: members with scores, in the order of the scores and then of their bytes.
+
+The order consists of *entries*: score and member as one string. That compares faster than a tuple,
+and never occupies the garbage collector.
+"""
 
 import struct
+from bisect import bisect_left
 from typing import ClassVar, Final
 
 import msgspec
 from sortedcontainers import SortedList
 
-from quorate.kv.keyed import MAX_LISTED, Keyed
+from quorate.kv.keyed import Keyed
 
 _SCORE_BYTES: Final = 8
 _Part = tuple[int, dict[bytes, float], bool]
 _double: Final = struct.Struct(">d").pack
+_read_double: Final = struct.Struct(">d").unpack_from
+_SIGN: Final = 0x80
 _INVERTED: Final = bytes(range(255, -1, -1))
 
 
@@ -19,8 +26,27 @@ def _sortable(score: float) -> bytes:
     return _double(score).translate(_INVERTED) if score < 0 else _double(-abs(score))
 
 
+def entries_of(scores: dict[bytes, float]) -> list[bytes]:
+    """Returns the entries for these members, in order."""
+    return sorted([_sortable(score) + member for member, score in scores.items()])
+
+
+def member_of(entry: bytes) -> bytes:
+    """Returns the member of an entry."""
+    return entry[_SCORE_BYTES:]
+
+
+def score_of(entry: bytes) -> float:
+    """Returns the score of an entry."""
+    if entry[0] >= _SIGN:
+        negated: float = _read_double(entry)[0]
+        return -negated
+    score: float = _read_double(entry[:_SCORE_BYTES].translate(_INVERTED))[0]
+    return score
+
+
 class SortedSet(Keyed[float]):
-    """Scores by member; none is NaN. A *rank* is a position in the order, from 0."""
+    """Scores by member; none is NaN or -0. A *rank* is a position in the order, from 0."""
 
     type_name: ClassVar[str] = "zset"
     member_bytes: ClassVar[int] = 165
@@ -28,14 +54,20 @@ class SortedSet(Keyed[float]):
 
     def __init__(self) -> None:
         super().__init__()
-        # Score and member as one string: that compares faster than a tuple, and never occupies the
-        # garbage collector. A set of few members is sorted only when a command needs that.
+        # A small set is unpacked for each command, and sorted only if the command needs that.
         self._order: SortedList[bytes] | None = None
 
     def _sorted(self) -> "SortedList[bytes]":
         if self._order is None:
             self._order = SortedList([_sortable(self.score(each)) + each for each in self.names()])
         return self._order
+
+    def load(self, entries: list[bytes]) -> None:
+        """Fills a new set with the entries of distinct members, faster than `set` does."""
+        assert not len(self)
+        for entry in entries:
+            super().set(member_of(entry), score_of(entry))
+        self._order = SortedList(entries)
 
     def score(self, member: bytes) -> float:
         """Returns the score of an existing member."""
@@ -44,9 +76,11 @@ class SortedSet(Keyed[float]):
         return score
 
     def set(self, member: bytes, value: float) -> float | None:
-        order = self._sorted() if len(self) >= MAX_LISTED else self._order
-        old = super().set(member, value)
-        if order is not None and old != value:
+        old, order = super().set(member, value or 0.0), self._order
+        if order is None:
+            if not self.is_small:
+                self._sorted()
+        elif old != value:
             if old is not None:
                 order.remove(_sortable(old) + member)
             order.add(_sortable(value) + member)
@@ -67,10 +101,31 @@ class SortedSet(Keyed[float]):
         following = (int.from_bytes(_sortable(score)) + 1).to_bytes(_SCORE_BYTES)
         return int(self._sorted().bisect_left(following))
 
+    def rank_by_bytes(self, member: bytes) -> int:
+        """Returns how many members are less than these bytes, if the members ascend by rank."""
+        order = self._sorted()
+        if not order:
+            return 0
+        score = score_of(order[0])
+        if score == score_of(order[-1]):
+            return self.rank(score, member)
+        end = _SCORE_BYTES + len(member)  # further bytes decide nothing, and may be many
+        return bisect_left(order, member, key=lambda entry: entry[_SCORE_BYTES:end])
+
+    def entries(self, start: int, stop: int) -> list[bytes]:
+        """Returns the entries from one rank to before another, without copying their bytes."""
+        entries: list[bytes] = self._sorted()[start:stop]
+        return entries
+
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the members from one rank to before another."""
-        entries: list[bytes] = self._sorted()[start:stop]
-        return [entry[_SCORE_BYTES:] for entry in entries]
+        return [member_of(entry) for entry in self.entries(start, stop)]
+
+    def remove_entries(self, start: int, entries: list[bytes]) -> None:
+        """Removes what `entries` has returned from this rank on, faster than `pop` does."""
+        for entry in entries:
+            super().pop(member_of(entry))
+        del self._sorted()[start : start + len(entries)]
 
     # ------------------------------------------------------------------ for its database
 

@@ -1,0 +1,55 @@
+"""Turns entries of a sorted set into a reply or a new key, and counts the steps for that."""
+
+from typing import Final
+
+from quorate.kv.keyspace import Call
+from quorate.kv.replies import Reply, Shape, Shaped
+from quorate.kv.sorted_value import SortedSet, member_of, score_of
+
+BYTES_PER_STEP: Final = 128
+"""Of members that are copied and hashed. This also limits the size of a stored result."""
+MEMBER_STEPS: Final = 3
+SCORED_STEPS: Final = 10
+"""For a member in a reply, without and with its score."""
+STORE_STEPS: Final = 9
+
+
+def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int) -> list[bytes]:
+    """Returns the entries from one rank to before another; spends `steps` for each, and bytes."""
+    call.spend((stop - start) * steps)
+    entries = value.entries(start, stop)
+    call.spend(total_length(entries) // BYTES_PER_STEP)
+    return entries
+
+
+def total_length(strings: list[bytes]) -> int:
+    """Returns the sum of their lengths."""
+    return sum(len(string) for string in strings)
+
+
+def with_scores(entries: list[bytes]) -> list[bytes | float]:
+    """Returns each member followed by its score."""
+    items: list[bytes | float] = []
+    for entry in entries:
+        items.append(member_of(entry))
+        items.append(score_of(entry))
+    return items
+
+
+def reply_of(call: Call, entries: list[bytes], *, has_scores: bool) -> Reply:
+    """Returns the members, or pairs of member and score."""
+    call.check_reply(total_length(entries))
+    if has_scores:
+        return Shaped(Shape.PAIRS, with_scores(entries))
+    return [member_of(entry) for entry in entries]
+
+
+def store(call: Call, destination: bytes, entries: list[bytes]) -> int:
+    """Replaces a key by a sorted set, and returns its length. The caller spends `STORE_STEPS`."""
+    if entries:
+        result = SortedSet()
+        result.load(entries)
+        call.database.set(destination, result)
+    elif call.database.get(destination) is not None:
+        call.database.delete(destination)
+    return len(entries)
