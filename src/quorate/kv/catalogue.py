@@ -5,13 +5,28 @@ from quorate.kv.bits import BITS
 from quorate.kv.counters import COUNTERS
 from quorate.kv.definition import Command
 from quorate.kv.expiry import EXPIRY
+from quorate.kv.field_expiry import FIELD_EXPIRY
 from quorate.kv.hashes import HASHES
 from quorate.kv.inspection import INSPECTION
 from quorate.kv.keys import KEYS
+from quorate.kv.set_algebra import SET_ALGEBRA
+from quorate.kv.sets import SETS
 from quorate.kv.sorted_sets import SORTED_SETS
 from quorate.kv.strings import STRINGS
 
-FAMILIES = (STRINGS, COUNTERS, BITS, HASHES, SORTED_SETS, KEYS, EXPIRY, INSPECTION)
+FAMILIES = (
+    STRINGS,
+    COUNTERS,
+    BITS,
+    HASHES,
+    FIELD_EXPIRY,
+    SETS,
+    SET_ALGEBRA,
+    SORTED_SETS,
+    KEYS,
+    EXPIRY,
+    INSPECTION,
+)
 COMMANDS: dict[bytes, Command] = {
     name: command for family in FAMILIES for name, command in family.commands.items()
 }

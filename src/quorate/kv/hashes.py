@@ -1,11 +1,33 @@
 """The commands on hashes: values by field, in one key."""
 
+from fractions import Fraction
+from functools import partial
+from typing import Final
+
+from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Family
+from quorate.kv.errors import CommandError
 from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Call
-from quorate.kv.replies import Reply
+from quorate.kv.long_double import add, format_float, parse_float
+from quorate.kv.members import (
+    REPLY_STEPS,
+    all_members,
+    checked,
+    lookup_steps,
+    parse_random_count,
+    random_member,
+    random_members,
+)
+from quorate.kv.replies import OK, Reply, Shape, Shaped
+from quorate.kv.scanning import scan_members
+from quorate.kv.syntax import MAX_INTEGER, parse_integer
 
 HASHES = Family("hash", "Hashes")
+_command = partial(HASHES.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+_INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
+_LONGEST_INFINITY: Final = 9
 
 
 @HASHES.command(
@@ -79,3 +101,154 @@ def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
             fields.pop(field)
     call.database.update(key, fields)
     return before - len(fields)
+
+
+@HASHES.command(
+    "HMSET key field value [field value ...]",
+    "write denyoom fast",
+    "Sets fields of a hash, as `HSET`. Answers OK.",
+    level=COLLECTIONS_LEVEL,
+)
+def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    hset(call, key, *pairs)
+    return OK
+
+
+@_command(
+    "HSTRLEN key field", "readonly fast", "The length of the value of a field, or 0.", keys="-"
+)
+def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
+    return len(call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms) or b"")
+
+
+# ---------------------------------------------------------------------- changes of one field
+
+
+def _store(call: Call, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
+    """Sets a field. One that exists keeps its time to live."""
+    if max(len(field), len(value)) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    call.database.prepare_change(key, fields)
+    if fields.deadlines is not None and fields.value_at(field, call.keyspace.clock.now_ms) is None:
+        fields.pop(field)
+    fields.set(field, value)
+    call.database.update(key, fields)
+
+
+@_command(
+    "HSETNX key field value",
+    "write denyoom fast",
+    "Sets a field that does not exist. Answers 1, or 0 if it exists.",
+)
+def hsetnx(call: Call, key: bytes, field: bytes, value: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    if fields.value_at(field, call.keyspace.clock.now_ms) is not None:
+        return 0
+    _store(call, key, fields, field, value)
+    return 1
+
+
+@_command(
+    "HINCRBY key field increment",
+    "write denyoom fast",
+    "Adds to the integer in a field, which begins with 0. Answers the sum.",
+    keys="rw",
+)
+def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
+    total = parse_integer(increment)
+    fields = call.collection(key, Hash)
+    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    try:
+        total += 0 if old is None else parse_integer(old)
+    except CommandError:
+        raise CommandError("hash value is not an integer") from None
+    if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
+        raise CommandError("increment or decrement would overflow")
+    _store(call, key, fields, field, str(total).encode())
+    return total
+
+
+def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction:
+    try:
+        return parse_float(text)
+    except CommandError:
+        is_infinite = len(text) <= _LONGEST_INFINITY and text.lower() in _INFINITIES
+        raise CommandError(if_infinite if is_infinite else if_invalid) from None
+
+
+@_command(
+    "HINCRBYFLOAT key field number",
+    "write denyoom fast",
+    "Adds to the number in a field, which begins with 0. Answers the sum, with up to 17 decimals.",
+    keys="rw",
+)
+def hincrbyfloat(call: Call, key: bytes, field: bytes, number: bytes) -> Reply:
+    increment = _parse_finite(
+        number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
+    )
+    fields = call.collection(key, Hash)
+    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    before = _parse_finite(
+        b"0" if old is None else old,
+        if_infinite="increment would produce NaN or Infinity",
+        if_invalid="hash value is not a float",
+    )
+    total = format_float(add(before, increment))
+    call.check_reply(len(total))
+    _store(call, key, fields, field, total)
+    return total
+
+
+# ---------------------------------------------------------------------- many fields
+
+
+def _values(call: Call, fields: Hash, names: list[bytes]) -> list[bytes]:
+    call.spend(lookup_steps(names) + REPLY_STEPS * len(names))
+    return [fields.get(name) or b"" for name in names]
+
+
+def _with_values(call: Call, fields: Hash, names: list[bytes]) -> list[bytes]:
+    pairs = names * 2
+    pairs[::2], pairs[1::2] = names, _values(call, fields, names)
+    return checked(call, pairs)
+
+
+@_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
+def hgetall(call: Call, key: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    return Shaped(Shape.MAP, _with_values(call, fields, all_members(call, fields)))
+
+
+@_command("HKEYS key", "readonly", "All fields of a hash.")
+def hkeys(call: Call, key: bytes) -> Reply:
+    return checked(call, all_members(call, call.collection(key, Hash)))
+
+
+@_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
+def hvals(call: Call, key: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    return checked(call, _values(call, fields, all_members(call, fields)))
+
+
+@_command(
+    "HRANDFIELD key [count [WITHVALUES]]",
+    "readonly",
+    "A random field, or up to `count` distinct ones. With a negative count, fields may repeat.",
+)
+def hrandfield(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    if not arguments:
+        return random_member(call, call.collection(key, Hash))
+    count, has_values = parse_random_count(arguments, b"WITHVALUES")
+    fields = call.collection(key, Hash)
+    names = checked(call, random_members(call, fields, count))
+    return Shaped(Shape.PAIRS, _with_values(call, fields, names)) if has_values else names
+
+
+@_command(
+    "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+    "readonly",
+    "Goes through the fields of a hash and their values, as `SCAN` goes through keys.",
+    is_slow=True,
+)
+def hscan(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    return scan_members(call, key, Hash, arguments, lambda value: value)

@@ -20,7 +20,7 @@ from quorate.kv.packing import KEY_BYTES
 from quorate.kv.replies import Reply
 from quorate.kv.set_value import Set
 from quorate.kv.sorted_value import SortedSet
-from quorate.kv.syntax import parse_integer
+from quorate.kv.syntax import is_integer, parse_integer
 from quorate.kv.values import String, Value
 
 INSPECTION = Family("generic", "How values are kept")
@@ -48,7 +48,7 @@ _MEMORY_HELP = {
 
 def _encoding(value: Value) -> bytes:
     if isinstance(value, String):
-        if len(value) <= 20 and _is_integer(bytes(value)):
+        if len(value) <= 20 and is_integer(bytes(value)):
             return b"int"
         return b"embstr" if len(value) <= _MAX_EMBEDDED else b"raw"
     if isinstance(value, List):
@@ -59,7 +59,7 @@ def _encoding(value: Value) -> bytes:
     if len(value) > _MAX_LISTPACK:
         return large
     words = value.names()
-    if isinstance(value, Set) and all(map(_is_integer, words)):
+    if isinstance(value, Set) and all(map(is_integer, words)):
         return b"intset"
     if isinstance(value, Hash):
         words += [value.get(field) or b"" for field in words]
@@ -68,14 +68,6 @@ def _encoding(value: Value) -> bytes:
     if max(map(len, words)) > _MAX_LISTPACK_VALUE:
         return large
     return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
-
-
-def _is_integer(word: bytes) -> bool:
-    try:
-        parse_integer(word)
-    except CommandError:
-        return False
-    return True
 
 
 def _sampled_memory(key: bytes, value: Value, samples: int) -> int:

@@ -22,19 +22,30 @@ _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
 
 
-def _order_steps(value: Keyed[ValueT]) -> int:
+def order_steps(value: Keyed[ValueT]) -> int:
     """Returns the cost of putting all members in order."""
     return _ORDER_STEPS * len(value) + value.name_bytes // HASHED_PER_STEP
+
+
+def lookup_steps(members: list[bytes]) -> int:
+    """Returns the cost of finding these members in a collection."""
+    return LOOKUP_STEPS * len(members) + sum(map(len, members)) // HASHED_PER_STEP
 
 
 def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
     """Returns the members in order."""
     now_ms = call.keyspace.clock.now_ms
-    call.spend(_order_steps(value) + REPLY_STEPS * len(value))
+    call.spend(order_steps(value) + REPLY_STEPS * len(value))
     if not value.expired_at(now_ms):
         return value.names()
     call.spend(LOOKUP_STEPS * len(value))
     return [member for member in value.names() if value.value_at(member, now_ms) is not None]
+
+
+def checked(call: Call, words: list[bytes]) -> list[bytes]:
+    """Returns the words, or refuses the command if they are too long for a reply."""
+    call.check_reply(sum(map(len, words)))
+    return words
 
 
 def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int, bool]:
@@ -52,10 +63,7 @@ def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int
 def random_member(call: Call, value: Keyed[ValueT]) -> bytes | None:
     """Returns one member, and checks it as a reply; None if there is none."""
     members = random_members(call, value, -1)
-    if not members:
-        return None
-    call.check_reply(len(members[0]))
-    return members[0]
+    return checked(call, members)[0] if members else None
 
 
 def random_members(call: Call, value: Keyed[ValueT], count: int) -> list[bytes]:
@@ -76,7 +84,7 @@ def random_members(call: Call, value: Keyed[ValueT], count: int) -> list[bytes]:
         ranks = _RandomRanks(call, len(members), are_distinct=count > 0)
         return [members[ranks.draw()] for _ in range(wanted)]
     # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
-    sorting = _order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
+    sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
     call.spend(_RANK_STEPS * draws + sorting)
     ranks = _RandomRanks(call, length, are_distinct=count > 0)
     chosen: list[bytes] = []

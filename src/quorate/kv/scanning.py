@@ -13,7 +13,7 @@ from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.keyed import Keyed, ValueT
 from quorate.kv.keyspace import Call
-from quorate.kv.members import HASHED_PER_STEP
+from quorate.kv.members import HASHED_PER_STEP, checked
 from quorate.kv.parsing import syntax_error
 from quorate.kv.replies import Reply
 from quorate.kv.syntax import parse_integer
@@ -68,7 +68,7 @@ def scan_members(
     count, pattern, has_values = _parse_options(arguments[1:], is_hash=isinstance(collection, Hash))
     # The part of a pattern behind its first star may be tried at every byte of a member.
     retried = len(pattern.removesuffix(b"*").partition(b"*")[2])
-    following, members = _page(call, collection, cursor, count, max(1, retried))
+    following, members = next_page(call, collection, cursor, count, max(1, retried))
     compared = len(pattern) * len(members) + retried * sum(map(len, members))
     call.spend(compared // _COMPARED_PER_STEP)
     found: list[bytes] = []
@@ -78,8 +78,7 @@ def scan_members(
             found.append(member)
             if as_text is not None and has_values:
                 found.append(as_text(value))
-    call.check_reply(sum(map(len, found)))
-    return [b"%d" % following, found]
+    return [b"%d" % following, checked(call, found)]
 
 
 def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, bytes, bool]:
@@ -103,8 +102,8 @@ def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, byt
     return limit_count(count, pattern), pattern, has_values
 
 
-def _page(
-    call: Call, collection: Keyed[ValueT], cursor: int, count: int, weight: int
+def next_page(
+    call: Call, collection: Keyed[ValueT], cursor: int, count: int, weight: int = 1
 ) -> tuple[int, list[bytes]]:
     """Returns the next cursor and about `count` members; each of their bytes has this weight."""
     members, length, name_bytes = collection.members, len(collection), collection.name_bytes

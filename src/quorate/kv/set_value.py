@@ -1,12 +1,21 @@
 """A set."""
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
 from quorate.kv.keyed import Keyed
+from quorate.kv.syntax import is_integer
 
 _Part = tuple[int, dict[bytes, bool], bool]
+_MAX_SORTED: Final = 512
+
+
+def in_reply_order(members: list[bytes]) -> list[bytes]:
+    """Returns few members sorted if all are integers, as from Redis; other members as they are."""
+    if len(members) <= _MAX_SORTED and all(is_integer(member) for member in members):
+        return sorted(members, key=int)
+    return members
 
 
 class Set(Keyed[bool]):
@@ -15,6 +24,13 @@ class Set(Keyed[bool]):
     type_name: ClassVar[str] = "set"
     member_bytes: ClassVar[int] = 80
     tag: ClassVar[int] = 2
+
+    def add(self, member: bytes) -> None:
+        """Adds a member, which may exist."""
+        self.set(member, value=True)
+
+    def names(self) -> list[bytes]:
+        return in_reply_order(super().names())
 
     def copy(self) -> "Set":
         copy = Set()

@@ -38,6 +38,11 @@ def parse_integer(argument: bytes) -> int:
     raise CommandError("value is not an integer or out of range")
 
 
+def is_integer(word: bytes) -> bool:
+    """Whether `parse_integer` accepts a word."""
+    return _is_integer(word) is not None and -MAX_INTEGER - 1 <= int(word) <= MAX_INTEGER
+
+
 class _Option(NamedTuple):
     """An option: the group of those that exclude each other, and the name of its value."""
 

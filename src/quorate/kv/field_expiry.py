@@ -1,0 +1,187 @@
+"""The commands on times to live of single fields of a hash. Each answers a number per field."""
+
+from functools import partial
+from typing import Final
+
+from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.definition import Family
+from quorate.kv.errors import CommandError
+from quorate.kv.hash_value import Hash
+from quorate.kv.keyspace import Call
+from quorate.kv.parsing import parse_at_least
+from quorate.kv.replies import Reply
+from quorate.kv.syntax import parse_integer
+
+FIELD_EXPIRY = Family("hash", "Fields that expire")
+_command = partial(FIELD_EXPIRY.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+_FIELDS: Final = "FIELDS numfields field [field ...]"
+_IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"
+_LATEST_MS: Final = 2**46 - 1
+_SECOND_MS: Final = 1000
+_READ_STEPS: Final = 8
+_CHANGE_STEPS: Final = 20
+
+_NO_FIELD: Final = -2
+_NO_DEADLINE: Final = -1
+_UNCHANGED: Final = 0
+_CHANGED: Final = 1
+_REMOVED: Final = 2
+
+
+def _parse_fields(
+    words: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
+) -> tuple[bytes, ...]:
+    if words[0].upper() != b"FIELDS":
+        raise CommandError("Mandatory argument FIELDS is missing or not at the right position")
+    if parse_at_least(words[1], 1, wrong_number) != len(words) - 2:
+        raise CommandError("The `numfields` parameter must match the number of arguments")
+    return words[2:]
+
+
+def _deadline(call: Call, fields: Hash, field: bytes) -> int:
+    """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
+    deadline_ms = fields.deadline(field)
+    if deadline_ms is None:
+        return _NO_FIELD if fields.get(field) is None else _NO_DEADLINE
+    return deadline_ms if deadline_ms > call.keyspace.clock.now_ms else _NO_FIELD
+
+
+def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit_ms: int) -> Reply:
+    """Returns how long after `start_ms` fields expire, rounded up."""
+    fields, names = call.collection(key, Hash), _parse_fields(words)
+    call.spend(_READ_STEPS * len(names))
+    deadlines = [_deadline(call, fields, name) for name in names]
+    return [
+        each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms for each in deadlines
+    ]
+
+
+@_command(
+    f"HTTL key {_FIELDS}",
+    "readonly fast",
+    "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
+)
+def httl(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, call.time_ms, _SECOND_MS)
+
+
+@_command(f"HPTTL key {_FIELDS}", "readonly fast", "As `HTTL`, in milliseconds.")
+def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, call.time_ms, 1)
+
+
+@_command(
+    f"HEXPIRETIME key {_FIELDS}",
+    "readonly fast",
+    "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
+)
+def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, 0, _SECOND_MS)
+
+
+@_command(f"HPEXPIRETIME key {_FIELDS}", "readonly fast", "As `HEXPIRETIME`, in milliseconds.")
+def hpexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, 0, 1)
+
+
+def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
+    if old_ms == _NO_DEADLINE:  # later than any time
+        return condition not in {b"XX", b"GT"}
+    if condition == b"GT":
+        return new_ms > old_ms
+    return new_ms < old_ms if condition == b"LT" else condition != b"NX"
+
+
+def _expire(
+    call: Call, command: str, words: tuple[bytes, ...], start_ms: int, unit_ms: int
+) -> Reply:
+    """Lets fields expire some time after `start_ms`. The words begin with the key."""
+    key = words[0]
+    fields = call.collection(key, Hash)
+    deadline_ms = start_ms + parse_integer(words[1]) * unit_ms
+    if deadline_ms < start_ms:
+        raise CommandError("invalid expire time, must be >= 0")
+    if deadline_ms > _LATEST_MS:
+        raise CommandError(f"invalid expire time in '{command}' command")
+    condition = words[2].upper()
+    rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]
+    names = _parse_fields(rest, "Parameter `numFields` should be greater than 0")
+    call.spend(_CHANGE_STEPS * len(names))
+    results: list[int] = []
+    has_changed = False
+    for name in names:
+        old_ms = _deadline(call, fields, name)
+        if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
+            results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
+            continue
+        if not has_changed:
+            call.database.prepare_change(key, fields)
+            has_changed = True
+        if deadline_ms > call.time_ms:
+            fields.set_deadline(name, deadline_ms)
+            results.append(_CHANGED)
+        else:
+            fields.pop(name)
+            results.append(_REMOVED)
+    if has_changed:
+        call.database.update(key, fields)
+    return results
+
+
+@_command(
+    f"HEXPIRE key seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "Lets fields expire, with conditions as for `EXPIRE`. Answers for each field 1, or 2 if it is "
+    "removed at once, 0 if the condition is not met, -2 if it does not exist.",
+)
+def hexpire(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hexpire", words, call.time_ms, _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIRE key milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, in milliseconds.",
+)
+def hpexpire(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hpexpire", words, call.time_ms, 1)
+
+
+@_command(
+    f"HEXPIREAT key unix-time-seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in seconds since 1970.",
+)
+def hexpireat(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hexpireat", words, 0, _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIREAT key unix-time-milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in milliseconds since 1970.",
+)
+def hpexpireat(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hpexpireat", words, 0, 1)
+
+
+@_command(
+    f"HPERSIST key {_FIELDS}",
+    "write fast",
+    "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
+)
+def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
+    fields, names = call.collection(key, Hash), _parse_fields(words)
+    call.spend(_CHANGE_STEPS * len(names))
+    if all(_deadline(call, fields, name) < 0 for name in names):
+        return [_deadline(call, fields, name) for name in names]
+    call.database.prepare_change(key, fields)
+    results: list[int] = []
+    for name in names:
+        old_ms = _deadline(call, fields, name)
+        if old_ms > 0:
+            fields.set_deadline(name, None)
+        results.append(_CHANGED if old_ms > 0 else old_ms)
+    call.database.update(key, fields)
+    return results
