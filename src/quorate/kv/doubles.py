@@ -42,11 +42,15 @@ def _from_hexadecimal(text: bytes) -> float:
 
 
 def format_double(number: float) -> bytes:
-    """Returns the shortest digits that give this number again."""
+    """Returns the shortest digits that give this number again.
+
+    Redis (Grisu2) writes other digits for about one number in 1,000. They give the same number.
+    """
     if number.is_integer() and abs(number) <= _LARGEST_WHOLE:
         return f"{number:.0f}".encode()
     text = repr(number)
-    if 0.001 <= abs(number) < 10_000 or math.isinf(number):
+    has_few_decimals = "e" not in text and "." in text[-7:]
+    if has_few_decimals or 0.001 <= abs(number) < 10_000 or math.isinf(number):
         return text.encode()
     sign = "-" if number < 0 else ""
     mantissa, _, power = text.lstrip("-").partition("e")

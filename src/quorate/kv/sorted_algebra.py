@@ -14,13 +14,14 @@ from quorate.kv.hashed_dict import HashedDict
 from quorate.kv.keyed import Keyed
 from quorate.kv.keyspace import Call
 from quorate.kv.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
-from quorate.kv.replies import Reply, Shape, Shaped
+from quorate.kv.replies import Reply
 from quorate.kv.set_value import Set
 from quorate.kv.sorted_results import (
     BYTES_PER_STEP,
     MEMBER_STEPS,
     SCORED_STEPS,
     STORE_STEPS,
+    pairs_of,
     store,
     total_length,
 )
@@ -31,7 +32,7 @@ from quorate.kv.values import wrong_type
 
 _KEY_STEPS: Final = 30
 _READ_STEPS: Final = 2
-_LOOKUP_STEPS: Final = 3
+_LOOKUP_STEPS: Final = 4
 _SORT_STEPS: Final = 4
 
 _SUM: Final = 0
@@ -159,12 +160,8 @@ class _Operation:
         self._call.spend(len(result) * (_SORT_STEPS + steps))
         self._call.check_reply(total_length([*result]))
         members = [member_of(entry) for entry in entries_of(result)]
-        if not self._has_scores:
-            return members
-        items: list[bytes | float] = []
-        for member in members:
-            items += member, result[member]  # which may be -0, unlike the score of an entry
-        return Shaped(Shape.PAIRS, items)
+        # A score of the result may be -0, unlike that of an entry.
+        return pairs_of(members, result.__getitem__) if self._has_scores else members
 
     def store(self, destination: bytes, result: _Scores) -> int:
         self._call.spend(len(result) * (_SORT_STEPS + STORE_STEPS))

@@ -1,5 +1,6 @@
 """Turns entries of a sorted set into a reply or a new key, and counts the steps for that."""
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.keyspace import Call
@@ -34,6 +35,15 @@ def with_scores(entries: list[bytes]) -> list[bytes | float]:
         items.append(member_of(entry))
         items.append(score_of(entry))
     return items
+
+
+def pairs_of(members: list[bytes], score: Callable[[bytes], float]) -> Reply:
+    """Returns pairs of member and score, for members without entries at hand."""
+    items: list[bytes | float] = []
+    for member in members:
+        items.append(member)
+        items.append(score(member))
+    return Shaped(Shape.PAIRS, items)
 
 
 def reply_of(call: Call, entries: list[bytes], *, has_scores: bool) -> Reply:

@@ -6,11 +6,14 @@ from typing import Final
 
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Family
-from quorate.kv.doubles import parse_double
+from quorate.kv.doubles import format_double, parse_double
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
+from quorate.kv.members import parse_random_count, random_member, random_members
 from quorate.kv.parsing import syntax_error
 from quorate.kv.replies import NULL_ARRAY, Reply
+from quorate.kv.scanning import scan_members
+from quorate.kv.sorted_results import BYTES_PER_STEP, SCORED_STEPS, pairs_of, total_length
 from quorate.kv.sorted_value import SortedSet
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")
@@ -18,7 +21,6 @@ command = partial(SORTED_SETS.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
 """To add, move or remove one member by its name."""
-_SCORE_STEPS: Final = 8
 
 _NX: Final = 1
 _XX: Final = 2
@@ -154,7 +156,7 @@ def zscore(call: Call, key: bytes, member: bytes) -> Reply:
 )
 def zmscore(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.collection(key, SortedSet)
-    call.spend(len(members) * _SCORE_STEPS)
+    call.spend(len(members) * SCORED_STEPS)
     return [value.get(member) for member in members]
 
 
@@ -192,3 +194,32 @@ def _rank(
     if is_reversed:
         rank = len(value) - 1 - rank
     return [rank, score] if options else rank
+
+
+@command(
+    "ZRANDMEMBER key [count [WITHSCORES]]",
+    "readonly",
+    "Random members of a sorted set. With a negative count they may repeat.",
+)
+def zrandmember(call: Call, key: bytes, *words: bytes) -> Reply:
+    if not words:
+        return random_member(call, call.collection(key, SortedSet))
+    count, has_scores = parse_random_count(words, b"WITHSCORES")
+    value = call.collection(key, SortedSet)
+    members = random_members(call, value, count)
+    length = total_length(members)
+    call.check_reply(length)
+    if not has_scores:
+        return members
+    call.spend(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
+    return pairs_of(members, value.score)
+
+
+@command(
+    "ZSCAN key cursor [MATCH pattern] [COUNT count]",
+    "readonly",
+    "Some members of a sorted set with their scores, and the cursor for the next call.",
+    is_slow=True,
+)
+def zscan(call: Call, key: bytes, *words: bytes) -> Reply:
+    return scan_members(call, key, SortedSet, words, format_double)

@@ -11,6 +11,7 @@ from typing import ClassVar, Final
 import msgspec
 from sortedcontainers import SortedList
 
+from quorate.kv.hashed_dict import HashedDict
 from quorate.kv.keyed import Keyed
 
 _SCORE_BYTES: Final = 8
@@ -59,7 +60,10 @@ class SortedSet(Keyed[float]):
 
     def _sorted(self) -> "SortedList[bytes]":
         if self._order is None:
-            self._order = SortedList([_sortable(self.score(each)) + each for each in self.names()])
+            members = self.members
+            if isinstance(members, HashedDict):  # as it begins to be restored
+                members = {member: score for _, member, score in members.items()}
+            self._order = SortedList(entries_of(members))
         return self._order
 
     def load(self, entries: list[bytes]) -> None:
@@ -68,6 +72,11 @@ class SortedSet(Keyed[float]):
         for entry in entries:
             super().set(member_of(entry), score_of(entry))
         self._order = SortedList(entries)
+
+    def names(self) -> list[bytes]:
+        """Returns all members; by rank if they are not hashed, as Redis scans a small set."""
+        names = super().names()
+        return names if self.is_hashed else sorted(sorted(names), key=self.score)
 
     def score(self, member: bytes) -> float:
         """Returns the score of an existing member."""

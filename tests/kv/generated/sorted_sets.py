@@ -91,6 +91,8 @@ commands = st.one_of(
     call("ZINCRBY", keys, _scores, _members),
     call(_of("ZREM", "ZMSCORE"), keys, _some(_members)),
     call("ZCARD", keys),
+    call("ZRANDMEMBER", keys, _of(0, "x"), _with_scores, _surplus),
+    call("ZSCAN", keys, _of(0, "x"), "MATCH", "none", "COUNT", _of(1000, 0), _surplus),
     call("ZSCORE", keys, _members),
     call(_of("ZRANK", "ZREVRANK"), keys, _members, _maybe("WITHSCORE"), _surplus),
     call(_range | _of("ZREVRANGE"), keys, _ranks, _ranks, _reversed, _with_scores, _surplus),
