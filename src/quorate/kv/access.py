@@ -7,6 +7,8 @@ ANY: Final = 0
 """Either right will do: the command tells only whether a key exists, or its type or length."""
 READ: Final = 1
 WRITE: Final = 2
+READ_ALL: Final = 4
+"""The right to read every key, for a pattern from which a command makes the names of keys."""
 
 RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
 
@@ -33,8 +35,11 @@ _IMPLIED = {
 
 
 def categories_of(traits: str) -> tuple[str, ...]:
-    """Returns the categories that follow from flags, a group, and words such as `@dangerous`."""
+    """Returns the categories that follow from flags, a group, and words such as `@dangerous`.
+
+    A word such as `@!keyspace` takes a category away.
+    """
     found = {each for word in traits.split() for each in _IMPLIED.get(word, [word.lstrip("@")])}
     if "fast" not in found:
         found.add("slow")
-    return tuple(category for category in CATEGORIES if category in found)
+    return tuple(each for each in CATEGORIES if each in found and f"!{each}" not in found)

@@ -1,6 +1,13 @@
 """All commands on the data, by name in capitals."""
 
-from quorate.kv import bitfields, common_bytes, sorted_algebra, sorted_ranges, sorted_removal  # noqa: F401 - add commands to their families
+from quorate.kv import (  # noqa: F401 - add commands to their families
+    bitfields,
+    common_bytes,
+    list_search,
+    sorted_algebra,
+    sorted_ranges,
+    sorted_removal,
+)
 from quorate.kv.bits import BITS
 from quorate.kv.counters import COUNTERS
 from quorate.kv.definition import Command
@@ -9,20 +16,24 @@ from quorate.kv.field_expiry import FIELD_EXPIRY
 from quorate.kv.hashes import HASHES
 from quorate.kv.inspection import INSPECTION
 from quorate.kv.keys import KEYS
+from quorate.kv.lists import LISTS
 from quorate.kv.set_algebra import SET_ALGEBRA
 from quorate.kv.sets import SETS
 from quorate.kv.sorted_sets import SORTED_SETS
+from quorate.kv.sorting import SORTING
 from quorate.kv.strings import STRINGS
 
 FAMILIES = (
     STRINGS,
     COUNTERS,
     BITS,
+    LISTS,
     HASHES,
     FIELD_EXPIRY,
     SETS,
     SET_ALGEBRA,
     SORTED_SETS,
+    SORTING,
     KEYS,
     EXPIRY,
     INSPECTION,

@@ -5,8 +5,8 @@ the garbage collector stops looking at the elements.
 """
 
 from collections import deque
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -15,13 +15,20 @@ from quorate.kv.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection, 
 
 CHUNK_ELEMENTS: Final = 128
 """No chunk is longer, and none is empty."""
+_SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
+"""Only the first and the last chunk may be shorter."""
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
 
 
+def total_length(elements: Sequence[bytes]) -> int:
+    """Returns how many bytes these elements have together."""
+    return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
+
+
 class List(Collection):
-    """Elements by position, from 0. The ends cost the same at any length."""
+    """Elements by position, from 0. To reach one costs by its distance from the nearer end."""
 
     type_name: ClassVar[str] = "list"
     member_bytes: ClassVar[int] = 50
@@ -35,17 +42,112 @@ class List(Collection):
     def __len__(self) -> int:
         return self._length
 
-    def push(self, element: bytes, *, is_left: bool) -> None:
-        """Adds an element at one end."""
-        chunks, end = self._chunks, 0 if is_left else -1
-        if self._length and len(chunks[end]) < CHUNK_ELEMENTS:
-            chunks[end] = (element, *chunks[0]) if is_left else (*chunks[-1], element)
-        elif is_left:
-            chunks.appendleft((element,))
+    def _locate(self, position: int) -> tuple[int, int]:
+        """Returns the number of the chunk with an element, and the element's offset in it."""
+        assert 0 <= position < self._length
+        if 2 * position < self._length:
+            number = 0
+            for chunk in self._chunks:
+                if position < len(chunk):
+                    break
+                number += 1  # noqa: SIM113 - as in the other direction
+                position -= len(chunk)
         else:
-            chunks.append((element,))
-        self._length += 1
-        self.content_bytes += len(element)
+            number = len(self._chunks)
+            position -= self._length
+            for chunk in reversed(self._chunks):
+                number -= 1
+                position += len(chunk)
+                if position >= 0:
+                    break
+        return number, position
+
+    def at(self, position: int) -> bytes:
+        """Returns an existing element."""
+        number, offset = self._locate(position)
+        return self._chunks[number][offset]
+
+    def end(self, *, is_left: bool) -> bytes:
+        """Returns the first or the last element."""
+        return self._chunks[0][0] if is_left else self._chunks[-1][-1]
+
+    def between(self, start: int, stop: int) -> list[bytes]:
+        """Returns the elements from one position to before another, both within the list."""
+        found: list[bytes] = []
+        if start < stop:
+            number, offset = self._locate(start)
+            for chunk in self._chunks_from(number):
+                found.extend(chunk[offset : offset + stop - start - len(found)])
+                if len(found) == stop - start:
+                    break
+                offset = 0
+        return found
+
+    def _chunks_from(self, number: int) -> Iterator[_Chunk]:
+        rest = len(self._chunks) - number
+        if number <= rest:
+            return islice(self._chunks, number, None)
+        return reversed([*islice(reversed(self._chunks), rest)])
+
+    def from_end(self, *, is_left: bool) -> Iterator[bytes]:
+        """Returns all elements, beginning at one end. The list must not change meanwhile."""
+        if is_left:
+            return chain.from_iterable(self._chunks)
+        return chain.from_iterable(map(reversed, reversed(self._chunks)))
+
+    # ------------------------------------------------------------------ changes
+
+    def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
+        """Adds elements at one end, one after the other."""
+        chunks, new = self._chunks, tuple(elements)
+        done = CHUNK_ELEMENTS - len(chunks[0 if is_left else -1]) if chunks else 0
+        if done and is_left:
+            chunks[0] = new[done - 1 :: -1] + chunks[0]
+        elif done:
+            chunks[-1] += new[:done]
+        while done < len(new):
+            chunk = new[done : done + CHUNK_ELEMENTS]
+            if is_left:
+                chunks.appendleft(chunk[::-1])
+            else:
+                chunks.append(chunk)
+            done += CHUNK_ELEMENTS
+        self._length += len(new)
+        self.content_bytes += total_length(new)
+
+    def drop(self, count: int, *, is_left: bool) -> None:
+        """Removes existing elements at one end."""
+        chunks, end = self._chunks, 0 if is_left else -1
+        self._length -= count
+        while count:
+            dropped = chunks[end]
+            if count >= len(dropped):
+                del chunks[end]
+            elif is_left:
+                dropped, chunks[0] = dropped[:count], dropped[count:]
+            else:
+                chunks[-1], dropped = dropped[:-count], dropped[-count:]
+            count -= len(dropped)
+            self.content_bytes -= total_length(dropped)
+
+    def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
+        """Puts any number of elements in the place of one or more."""
+        chunks, count = self._chunks, stop - start
+        number, offset = self._locate(start)
+        chunks.rotate(-number)
+        run: list[bytes] = []
+        # With the chunk that follows, if too few elements would remain for one of their own.
+        while len(run) < offset + count or (
+            len(run) - count + len(elements) < _SHORTEST_INNER and len(chunks) > number
+        ):
+            run.extend(chunks.popleft())
+        self._length += len(elements) - count
+        self.content_bytes += total_length(elements) - total_length(run[offset : offset + count])
+        run[offset : offset + count] = elements
+        parts = -(-len(run) // CHUNK_ELEMENTS)
+        for part in range(parts, 0, -1):
+            chunks.appendleft(tuple(run[(part - 1) * len(run) // parts : part * len(run) // parts]))
+        chunks.rotate(number)
 
     # ------------------------------------------------------------------ for its database
 
@@ -80,10 +182,7 @@ class List(Collection):
 
     def restore(self, part: object) -> None:
         _, elements = msgspec.convert(part, _Part)
-        for first in range(0, len(elements), CHUNK_ELEMENTS):
-            self._chunks.append(tuple(elements[first : first + CHUNK_ELEMENTS]))
-        self._length += len(elements)
-        self.content_bytes += sum(map(len, elements))
+        self.push(elements, is_left=False)
 
     def digest_items(self) -> Iterator[object]:
         return chain.from_iterable(self._chunks)

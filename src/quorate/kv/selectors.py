@@ -11,7 +11,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
-from quorate.kv.access import CATEGORIES, READ, WRITE
+from quorate.kv.access import CATEGORIES, READ, READ_ALL, WRITE
 from quorate.kv.key_patterns import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
@@ -75,6 +75,10 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     def allows_key(self, key: bytes, needed: int) -> bool:
         """Whether one pattern gives all these rights on a key."""
+        if needed == READ_ALL:
+            return self.keys is None or any(
+                pattern == b"*" and rights & READ for pattern, rights in self.keys
+            )
         for matches, rights in self._patterns:
             if rights & needed == needed and matches(key):
                 return True
