@@ -61,7 +61,7 @@ class Ranks:
         """Stops counting a key."""
         self._count(leaf, -1)
         if (order := self._orders.get(leaf)) is not None:
-            del order[bisect_left(order, _position(key), key=_position)]
+            del order[order.index(key, bisect_left(order, crc32(key), key=crc32))]
 
     def _count(self, node: int, change: int) -> None:
         counts = self._counts
