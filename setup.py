@@ -76,6 +76,8 @@ def extensions(sources: list[Path]) -> list[Extension]:
         module.include_dirs.append("build/mypyc/quorate")  # mypyc omits it for a dotted group name
         # Functions that are not exported are called without a look-up.
         module.extra_compile_args = [*module.extra_compile_args, "-fvisibility=hidden"]
+        # A fused `a * b + c` is rounded once, so nodes on different processors would differ.
+        module.extra_compile_args.append("-ffp-contract=off")
     return modules
 
 

@@ -17,6 +17,7 @@ what the `Call` holds.
 from collections.abc import Callable
 
 from quorate.kv.access import RIGHTS, FindKeys, UsedKeys, categories_of
+from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import NO_OPTIONS, Call
 from quorate.kv.replies import Reply
@@ -54,6 +55,7 @@ class Command:
         run: executes it; None for a command that concerns a connection or a node, not the data.
         is_write: whether it may change the data.
         is_slow: whether it may take some milliseconds.
+        may_take_long: whether it is slow, or its time and its reply grow with a collection.
         value_option: with it, a write answers with the value that its only key had.
         categories: for permissions.
         subcommands: the categories of each, by names such as `client|id`.
@@ -82,6 +84,7 @@ class Command:
         self.run = run
         self.is_write = run is not None and "write" in self.flags
         self.is_slow = is_slow
+        self.may_take_long = is_slow or (level >= COLLECTIONS_LEVEL and "fast" not in self.flags)
         self.value_option = value_option
         self.categories = categories_of(f"{flags} {group}")
         self.subcommands = {

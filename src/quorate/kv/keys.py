@@ -2,6 +2,7 @@
 
 import re
 
+from quorate.kv.collection import Collection
 from quorate.kv.database import Database
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
@@ -16,6 +17,7 @@ KEYS = Family("generic", "Keys and databases")
 INTERNAL = Family("internal")
 """What a node itself asks for."""
 
+_USUAL_RANGE_BYTES = 256 * 1024
 _MAX_KEYS = 50_000
 """In a larger database, `KEYS` would take more than about 20 ms."""
 _MAX_COPIED = 100_000
@@ -139,6 +141,23 @@ def move(call: Call, key: bytes, db: int) -> Reply:
 @KEYS.command("DBSIZE", "readonly fast", "The number of keys in the database.")
 def dbsize(call: Call) -> Reply:
     return len(call.database)
+
+
+@INTERNAL.command("MEMORY", "readonly", "The computed memory of all keys, and its limit.")
+def memory(call: Call) -> Reply:
+    return call.keyspace.size, call.keyspace.max_memory
+
+
+@INTERNAL.command(
+    "REPLIES key [key ...]", "readonly", "A guess at the bytes that are read of keys."
+)
+def replies(call: Call, *keys: bytes) -> Reply:
+    return sum(
+        max(value.content_bytes // len(value), min(value.content_bytes, _USUAL_RANGE_BYTES))
+        if isinstance(value, Collection)
+        else len(value or b"")
+        for value in map(call.database.get, keys)
+    )
 
 
 @INTERNAL.command("KEYSPACE", "readonly", "The `Counts` of each database.")

@@ -205,6 +205,11 @@ class KeyValueMachine:
         except CommandError as error:
             return ErrorReply(error.code, error.text)
 
+    @property
+    def last_steps(self) -> int:
+        """How much work the last read has done on collections."""
+        return self._call.steps
+
     # ------------------------------------------------------------------ the whole state
 
     def snapshot(self) -> Iterator[bytes]:

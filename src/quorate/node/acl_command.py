@@ -5,7 +5,7 @@ import secrets
 from quorate.kv.access import CATEGORIES
 from quorate.kv.errors import CommandError
 from quorate.kv.help import help_on
-from quorate.kv.replies import OK, Reply
+from quorate.kv.replies import OK, Reply, Shape, Shaped
 from quorate.kv.requests import encode_request
 from quorate.kv.selectors import Selector
 from quorate.kv.syntax import parse_integer
@@ -137,7 +137,12 @@ def _flags(user: User) -> list[bytes]:
 
 def _describe(user: User) -> Reply:
     first, *others = (selector.describe() for selector in user.selectors)
-    return {"flags": _flags(user), "passwords": user.passwords or (), **first, "selectors": others}
+    return {
+        "flags": Shaped(Shape.SET, _flags(user)),
+        "passwords": user.passwords or (),
+        **first,
+        "selectors": others,
+    }
 
 
 def _as_rules(user: User) -> bytes:

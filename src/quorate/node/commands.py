@@ -8,18 +8,21 @@ clients match on it. Commands about the connection itself (HELLO, CLIENT, ...) a
 
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv import catalogue
+from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import ALWAYS, Command, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
-from quorate.kv.requests import Transaction, Watched, encode_request
+from quorate.kv.requests import SetMaxMemory, Transaction, Watched, encode_request
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connection_state import ConnectionState
 from quorate.node.limits import NodeLimits
+from quorate.node.memory_limit import parse_max_memory
+from quorate.node.missing_commands import BLOCKING_COMMANDS
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
 from quorate.node.transactions import length_of_reply
 from quorate.wire.resp_limits import RefusedRequest
@@ -175,6 +178,11 @@ def find_command(words: Arguments, level: int) -> Command:
     if command is None:
         if isinstance(words, RefusedRequest):
             raise CommandError(words.reason)
+        if name in BLOCKING_COMMANDS and level >= COLLECTIONS_LEVEL:
+            raise CommandError(
+                f"unknown command '{printable(words[0])}': commands that wait for an element are "
+                f"not supported. Repeat {name[1:].decode()} after a pause instead"
+            )
         raise CommandError(
             f"unknown command '{printable(words[0])}', "
             f"with args beginning with: {_beginning(words[1:])}"
@@ -248,10 +256,18 @@ class Parser:
                     return Write(encoded)
                 return Write(encoded, _length_of_returned(command, words, database))
             query = Query(command, words, database, self._max_reply_bytes, state.user)
-            return Read(query, is_slow=command.is_slow)
+            return Read(query, may_take_long=command.may_take_long)
+        return self._parse_other(command, words, state, size)
+
+    def _parse_other(
+        self, command: Command, words: Arguments, state: ConnectionState, size: int
+    ) -> Request | None:
+        """Parses a command that is not defined in `quorate.kv`."""
         match command.name:
             case "once":
                 return self._once(words, state, size)
+            case "config" if (size_limit := parse_max_memory(words, self.level)) is not None:
+                return Write(encode_request(SetMaxMemory(state.user, size_limit)))
             case "quorate.session":
                 return Call(OpenSession(_session_owner(state)))
             case "quorate.ask":
@@ -373,11 +389,12 @@ class Parser:
             self._check_sizes(command, words)
 
     def _check_sizes(self, command: Command, words: Arguments) -> None:
+        if max(map(len, words)) <= self._shortest_limit:
+            return
         limits = self._limits
-        first, last, step = command.syntax.keys
-        keys = range(first, last % len(words) + 1, step) if first else range(0)
-        for position, word in enumerate(words):
-            if position in keys:
+        keys = {id(key) for key, _ in command.used_keys(words)}
+        for word in words:
+            if id(word) in keys:
                 if len(word) > limits.max_key_bytes:
                     raise CommandError(
                         f"key exceeds maximum allowed size ({limits.max_key_bytes} bytes)"

@@ -11,13 +11,17 @@ from quorate.node.requests import printable
 
 _HELP = {
     "GET <pattern> [<pattern> ...]": "Return settings and their values.",
-    "SET <setting> <value> [...]": "Accept the values that the settings have already.",
+    "SET <setting> <value> [...]": "Set maxmemory; accept the present value of other settings.",
     "RESETSTAT": "Count from 0 again what INFO shows.",
+}
+_ADVICE = {
+    "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
+    "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
 }
 _MAX_PATTERNS = 1_000
 
 
-def _settings(limits: NodeLimits, level: int) -> dict[str, str]:
+def _settings(limits: NodeLimits, level: int, max_memory: int) -> dict[str, str]:
     """Returns what a Redis would show that behaves like this node."""
     longest = limits.max_value_bytes if level == 1 else limits.max_large_value_bytes
     return {
@@ -26,7 +30,7 @@ def _settings(limits: NodeLimits, level: int) -> dict[str, str]:
         "cluster-enabled": "no",
         "databases": str(databases_at(level)),
         "maxclients": str(limits.max_connections),
-        "maxmemory": "0",
+        "maxmemory": str(max_memory),
         "maxmemory-policy": "noeviction",
         "notify-keyspace-events": "",
         "proto-max-bulk-len": str(longest),
@@ -36,9 +40,9 @@ def _settings(limits: NodeLimits, level: int) -> dict[str, str]:
     }
 
 
-def config(words: Arguments, limits: NodeLimits, level: int) -> Reply:
+def config(words: Arguments, limits: NodeLimits, level: int, max_memory: int) -> Reply:
     """Executes `CONFIG GET`, and `CONFIG SET` of what is so already."""
-    settings = _settings(limits, level)
+    settings = _settings(limits, level, max_memory)
     match [words[1].upper(), *words[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")
@@ -73,7 +77,8 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     if shown.lower() == "requirepass" and value:
         raise CommandError("set a password with ACL SETUSER default resetpass >PASSWORD")
     if printable(value).lower() != present:
+        advice = _ADVICE.get(shown.lower(), "what can be chosen is an option of `quorate serve`")
         raise CommandError(
             f"CONFIG SET failed (possibly related to argument '{shown}') - it is '{present}'; "
-            "what can be chosen is an option of `quorate serve`"
+            f"{advice}"
         )

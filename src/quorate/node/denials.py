@@ -66,7 +66,7 @@ class Denials:
                 "context": context,
                 "object": subject,
                 "username": user,
-                "age-seconds": f"{(now - denial.last_at) / 1e6:.3f}",
+                "age-seconds": (now - denial.last_at) // 1000 / 1000,
                 "client-info": denial.client,
                 "entry-id": denial.id,
                 "timestamp-created": date_ms - (now - denial.first_at) // 1000,

@@ -25,7 +25,7 @@ from quorate.node.logins import MAX_LOGIN_BYTES
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
 from quorate.node.request_sizes import pending_bytes
-from quorate.node.requests import Question, Request
+from quorate.node.requests import Request
 from quorate.node.transactions import QUEUED, Queue
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error
@@ -147,8 +147,11 @@ class Dispatcher:
             self._pending.add(connection, request, size=size, now=now)
             if is_watch:  # what it finds belongs to the `EXEC` behind it
                 connection.awaited = connection.last_slot
-            elif type(request) is Question:
+            elif command.run is None and "admin" in command.flags:
                 self._audit += audit_lines(connection, command, arguments)
+                if command.name == "config":  # the client has to see its own change
+                    connection.awaited = connection.last_slot
+                    connection.clearance.asked_for = connection.clearance.present_for = 0
             return
         connection.answer(self._execute_local(command, arguments, connection, now))
 

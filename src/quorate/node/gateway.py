@@ -23,6 +23,7 @@ from quorate.node.local_commands import LocalCommands
 from quorate.node.login_watch import LoginWatch
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
+from quorate.node.read_pace import ReadPace
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.raft.deadlines import earliest
@@ -62,7 +63,7 @@ class Gateway:
         self._active: dict[int, Connection] = {}  # for which something can be done now
         self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._connection_ids = count(1)
-        self._may_read_slowly = True
+        self._pace = ReadPace(replica)
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
         self._holds = Holds(replica, self._active)
@@ -235,7 +236,7 @@ class Gateway:
         """Notes that all replies given out are sent, except those told by `client_unsent`."""
         self._memory.begin_turn()
         self._commands.begin_turn()
-        self._may_read_slowly = True
+        self._pace.begin_turn()
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
@@ -390,6 +391,9 @@ class Gateway:
             self._serve(connection, ready, now)
         for connection in active.values():
             self._serve(connection, ready, now)
+        last = self._pace.used_up_by
+        if last in self._active:  # the others come first in the next turn
+            self._active[last] = self._active.pop(last)
 
     def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
         slot = connection.only_ready_read
@@ -432,15 +436,14 @@ class Gateway:
             connection.settle(slot)
 
     def _must_wait(self, slot: Slot) -> bool:
-        """Whether a read has to wait for the next turn, because a slow one was answered in this."""
+        """Whether a read has to wait for the next turn, because others have used up this one."""
         assert slot.read is not None
-        if not slot.read.is_slow:
-            return False
-        may_run, self._may_read_slowly = self._may_read_slowly, False
-        return not may_run
+        return slot.read.may_take_long and self._pace.used_up_by != 0
 
     def _answer_read(self, slot: Slot) -> None:
         assert slot.read is not None
         result = slot.read.reply(self._replica.query(slot.read.query))
+        if slot.read.may_take_long:
+            self._pace.count(slot.read, slot.connection.id)
         slot.reply = encode_reply(result, slot.protocol)
         self._memory.pending_bytes -= slot.size

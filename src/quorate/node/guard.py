@@ -25,6 +25,7 @@ from quorate.node.connection_state import ConnectionState
 from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.logins import Logins, credentials_of
+from quorate.node.memory_limit import sets_max_memory
 from quorate.node.permissions import check_call
 from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.raft.server_state import ServerState
@@ -41,6 +42,7 @@ FREE_REFUSALS = 10
 _SECOND_US = 1_000_000
 
 _ABOUT_USERS = frozenset({"acl", "auth", "hello"})
+_OF_REPLICATED_STATE = _ABOUT_USERS | {"config"}
 _OF_THE_CLUSTER = frozenset(
     {"exec", "once", "quorate.exec", "quorate.read", "quorate.session", "watch"}
 )
@@ -81,7 +83,7 @@ class Guard:
         state = connection.state
         if state.is_trusted and (
             command.run is not None
-            or not (command.name in _ABOUT_USERS or _executes_user_commands(command, state))
+            or not (command.name in _OF_REPLICATED_STATE or _executes_user_commands(command, state))
         ):
             return True
         command.syntax.check_length(words)
@@ -105,7 +107,12 @@ class Guard:
         # A request carries no password, so only this node can check a login that is not final.
         is_final = state.login is None or state.login.is_final or not has_users
         if has_users and not is_present:
-            is_of_cluster = command.run is not None or name in _OF_THE_CLUSTER
+            is_write = (
+                "write" in command.flags
+                or name in CHANGES
+                or (name == "config|set" and sets_max_memory(words, self._parser.level))
+            )
+            is_of_cluster = is_write or command.run is not None or name in _OF_THE_CLUSTER
             is_doubtful = denial is not None or not is_final
             needs_users = (
                 name in CHANGES
@@ -116,10 +123,11 @@ class Guard:
             if needs_users and not self._logins.is_stranger(state):
                 if self._waits(connection, self._limits.command_timeout_us, now):
                     return False
-                raise self._timed_out(is_write="write" in command.flags or name in CHANGES)
-            if (denial is not None or clearance.has_changed_users) and self._waits_briefly(
-                connection, now
-            ):
+                raise self._timed_out(is_write=is_write)
+            # `CONFIG` shows and compares `maxmemory`, which is replicated too.
+            if (
+                denial is not None or clearance.has_changed_users or command.name == "config"
+            ) and self._waits_briefly(connection, now):
                 return False
         if denial is not None:
             raise self._noted(denial, connection, now)

@@ -38,7 +38,8 @@ def describe(
             "used_memory": memory,
             "used_memory_human": f"{memory / 2**20:.2f}M",
             "used_memory_rss": memory,
-            "maxmemory": 0,
+            "used_memory_dataset": view.data_bytes,
+            "maxmemory": view.max_memory,
             "maxmemory_policy": "noeviction",
         },
         "Stats": {

@@ -79,7 +79,7 @@ def _split_array(array: bytes) -> Iterator[bytes]:
             match line[:1]:
                 case b"$" if int(line[1:]) >= 0:
                     end += int(line[1:]) + 2
-                case b"*":
+                case b"*" | b"~":
                     missing += max(0, int(line[1:]))
                 case b"%":
                     missing += 2 * int(line[1:])

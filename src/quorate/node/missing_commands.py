@@ -27,3 +27,7 @@ memory|stats
 
 MISSING_COMMANDS = frozenset(_COMMANDS.split())
 MISSING_SUBCOMMANDS = frozenset(_SUBCOMMANDS.split())
+BLOCKING_COMMANDS = frozenset(
+    name.upper().encode() for name in MISSING_COMMANDS if name.startswith(("bl", "br", "bz"))
+)
+"""Without its first letter, each is a command that does not wait."""

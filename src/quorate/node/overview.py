@@ -19,6 +19,7 @@ from quorate.node.status import (
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
 
+_MEMORY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 _KEYSPACE = Query(INTERNAL.commands[b"KEYSPACE"], [b"KEYSPACE"])
 
 
@@ -29,10 +30,14 @@ class NodeView(msgspec.Struct, frozen=True):
         status: of the node.
         databases: of its own copy, by number: how many keys there are, how many expire, and their
             mean time to live in milliseconds.
+        data_bytes: their computed memory.
+        max_memory: the limit on that; 0 for none.
     """
 
     status: NodeStatus
     databases: list[tuple[int, int, int]]
+    data_bytes: int
+    max_memory: int
 
 
 class Overview:
@@ -103,10 +108,15 @@ class Overview:
 
     # ------------------------------------------------------------------ status
 
+    @property
+    def memory(self) -> tuple[int, int]:
+        """The computed memory of all keys, and its limit."""
+        return cast(tuple[int, int], self._replica.query(_MEMORY))
+
     def view(self, connections: int) -> NodeView:
         """Describes the node as it is now."""
         databases = cast(list[tuple[int, int, int]], self._replica.query(_KEYSPACE))
-        return NodeView(self.status(connections), databases)
+        return NodeView(self.status(connections), databases, *self.memory)
 
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""

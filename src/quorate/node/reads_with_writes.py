@@ -41,11 +41,12 @@ class ReadsWithWrites:
         """Reserves memory for the replies to the first reads of a connection's backlog.
 
         Returns:
-            The bytes for each read; None if there is not enough memory for all, or one is slow.
+            The bytes for each read; None if there is not enough memory for all, or one may take
+            long.
         """
         requests = [request for request, _ in islice(connection.backlog, count)]
         reads = [request for request in requests if isinstance(request, Read)]
-        if any(read.is_slow for read in reads):
+        if any(read.may_take_long for read in reads):
             return None  # they would all be answered in one turn
         sizes = [self._longest_reply(read.query, connection) for read in reads]
         size = sum(sizes)

@@ -39,13 +39,13 @@ class Read(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         query: for the state machine.
         reply: turns the machine's result into a reply.
-        is_slow: whether it may take some milliseconds.
+        may_take_long: see `Command`.
     """
 
     returned: ClassVar[None] = None
     query: Query
     reply: Callable[[Any], Reply] = _as_is
-    is_slow: bool = False
+    may_take_long: bool = False
 
 
 class ReadBeforeWrite(msgspec.Struct, frozen=True, gc=False):

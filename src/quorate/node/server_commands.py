@@ -98,7 +98,7 @@ class ServerCommands:
 
     def _config(self, words: Arguments, level: int) -> Reply:
         if [word.upper() for word in words[1:]] != [b"RESETSTAT"]:
-            return config(words, self._limits, level)
+            return config(words, self._limits, level, self._overview.memory[1])
         self.statistics.reset()
         return OK
 

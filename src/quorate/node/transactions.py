@@ -9,6 +9,8 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 
 from collections.abc import Sequence
 
+from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
@@ -225,12 +227,18 @@ def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
         key
         for database, words in calls
         if database == calls[0][0]
-        for command in (TRANSACTED[words[0]],)
-        for key in (
-            [command.returned_key(words)] if command.is_write else command.syntax.keys_of(words)
-        )
-        if key is not None
+        for key in _answered_keys(TRANSACTED[words[0]], words)
     ]
     if not read:
         return None
-    return Query(INTERNAL.commands[b"LENGTHS"], [b"LENGTHS", *read], calls[0][0])
+    return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *read], calls[0][0])
+
+
+def _answered_keys(command: Command, words: list[bytes]) -> list[bytes]:
+    """Returns the keys of which a call may answer with long values or many members."""
+    if command.is_write:
+        key = command.returned_key(words)
+        return [] if key is None else [key]
+    if command.level >= COLLECTIONS_LEVEL and not command.may_take_long:
+        return []
+    return [key for key, _ in command.used_keys(words)]

@@ -1,0 +1,95 @@
+"""What collections ask of a node: a limit on memory, and turns for reads that take long."""
+
+import pytest
+from tests.node.cluster import SECOND
+from tests.node.test_users import Talk, hold_back, restart
+
+from quorate.node.read_pace import STEPS_PER_TURN
+
+
+def test_maxmemory_refuses_writes_that_add_data(cluster):
+    talk = Talk(cluster, cluster.followers[0])
+    assert talk("CONFIG SET maxmemory 10KB", "CONFIG GET maxmemory") == [
+        b"OK",
+        [b"maxmemory", b"10240"],
+    ]
+    assert talk(*[f"RPUSH list {'x' * 4000}"] * 4) == [1, 2, 3, "OOM"]
+    refused = [
+        "SET k v",
+        "APPEND k v",
+        "MSET k v",
+        "INCR k",
+        "HSET k f v",
+        "SADD k m",
+        "ZADD k 1 m",
+    ]
+    assert talk(*refused) == ["OOM"] * len(refused)
+    assert talk("MULTI", "DEL list", "SET k v", "EXEC", "LLEN list")[-2:] == ["OOM", 3]
+    (used,) = talk("MEMORY USAGE list")
+    assert b"used_memory_dataset:%d\r\nmaxmemory:10240\r" % used in talk("INFO memory")[0]
+    assert talk("LTRIM list 0 0", "SET k v", "DEL k list") == [b"OK", b"OK", 2]
+    assert b"used_memory_dataset:0\r" in talk("INFO memory")[0]
+
+
+def test_all_nodes_refuse_the_same_writes_also_after_a_snapshot(cluster):
+    talk, restored = Talk(cluster, cluster.leader), cluster.followers[0]
+    talk("CONFIG SET maxmemory-policy noeviction maxmemory 30k", "SETBIT bits 999 1", "APPEND a b")
+    talk(*[f"ZADD z{n % 3} {n} {n}" for n in range(100)])
+    Talk(cluster, restored)("BGSAVE", wait=SECOND)
+    restart(cluster, restored)
+    assert set(talk(*[f"SADD s {n}" for n in range(500)], wait=SECOND)) == {1, "OOM"}
+    assert len({server.node.state.digest() for server in cluster.up}) == 1
+
+
+def test_a_node_that_is_behind_shows_the_present_limit(cluster):
+    behind = Talk(cluster, hold_back(cluster))
+    assert Talk(cluster, cluster.leader)("CONFIG SET maxmemory 1g") == [b"OK"]
+    assert cluster.leader.audit[-1].endswith("CONFIG SET maxmemory 1g")
+    assert behind("CONFIG GET maxmemory") == []
+    cluster.release()
+    assert behind.replies() == [[b"maxmemory", b"1000000000"]]
+
+
+@pytest.mark.parametrize(
+    "value", ["-1", "1.5gb", "lots", "", "9" * 19, "1mb maxmemory-policy allkeys-lru"]
+)
+def test_wrong_limits_change_nothing(cluster, value):
+    talk = Talk(cluster, cluster.leader)
+    assert talk(f"CONFIG SET maxmemory {value}", "CONFIG GET maxmemory") == [
+        "ERR",
+        [b"maxmemory", b"0"],
+    ]
+
+
+def test_commands_that_wait_name_what_to_use(cluster):
+    talk = Talk(cluster, cluster.leader)
+    talk.send("brpop list 0")
+    cluster.settle()
+    assert b"Repeat RPOP after a pause" in talk.client.take()
+
+
+def test_keys_without_a_fixed_position_have_the_limit_of_keys(cluster):
+    talk, long = Talk(cluster, cluster.leader), "k" * 70_000
+    assert talk(f"RPUSH list {long}", f"SORT list ALPHA STORE {long}") == [1, "ERR"]
+
+
+def test_sets_beside_local_commands_in_a_transaction(cluster):
+    talk = Talk(cluster, cluster.leader)
+    talk("HELLO 3", "MULTI", "SADD s a b", "SMEMBERS s", "CLIENT GETNAME", "ZINCRBY z 1.5 m")
+    talk.send("EXEC")
+    cluster.settle()
+    assert talk.client.take() == b"*4\r\n:2\r\n~2\r\n$1\r\na\r\n$1\r\nb\r\n_\r\n,1.5\r\n"
+
+
+def test_long_reads_take_turns(cluster):
+    greedy, modest = Talk(cluster, cluster.leader), Talk(cluster, cluster.leader)
+    greedy("RPUSH list" + " x" * (STEPS_PER_TURN // 2))
+    greedy.send(*["LRANGE list 0 -1"] * 5)
+    modest.send("LRANGE list 0 0")
+    while not modest.replies():
+        cluster.collect()
+        while cluster.network:
+            cluster.hand_over(cluster.network.pop(0))
+    assert len(greedy.replies()) <= 2
+    cluster.settle()
+    assert cluster.leader.largest_turn < 1.1 * len(b"$1\r\nx\r\n") * STEPS_PER_TURN // 2
