@@ -3,6 +3,7 @@
 from quorate.kv import (  # noqa: F401 - add commands to their families
     bitfields,
     common_bytes,
+    geo_searches,
     list_search,
     sorted_algebra,
     sorted_ranges,
@@ -13,7 +14,9 @@ from quorate.kv.counters import COUNTERS
 from quorate.kv.definition import Command
 from quorate.kv.expiry import EXPIRY
 from quorate.kv.field_expiry import FIELD_EXPIRY
+from quorate.kv.geo import GEO
 from quorate.kv.hashes import HASHES
+from quorate.kv.hyperloglogs import HYPERLOGLOGS
 from quorate.kv.inspection import INSPECTION
 from quorate.kv.keys import KEYS
 from quorate.kv.lists import LISTS
@@ -33,6 +36,8 @@ FAMILIES = (
     SETS,
     SET_ALGEBRA,
     SORTED_SETS,
+    GEO,
+    HYPERLOGLOGS,
     SORTING,
     KEYS,
     EXPIRY,

@@ -1,0 +1,199 @@
+"""The commands that find the members of a sorted set within a circle or a box."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from operator import itemgetter
+
+from quorate.kv.access import READ, WRITE, UsedKeys
+from quorate.kv.geo import (
+    POSITION_BYTES,
+    POSITION_STEPS,
+    distance_reply,
+    geo_command,
+    position_reply,
+)
+from quorate.kv.geo_areas import Area
+from quorate.kv.geo_options import (
+    RADIUS_OPTIONS,
+    RADIUS_STORE_OPTIONS,
+    SEARCH_OPTIONS,
+    SEARCH_STORE_OPTIONS,
+    Search,
+)
+from quorate.kv.geohash import position_of
+from quorate.kv.keyspace import Call
+from quorate.kv.replies import Reply
+from quorate.kv.sorted_results import STORE_STEPS, read_entries, store
+from quorate.kv.sorted_value import SortedSet, entries_of, member_of, score_of
+
+_command = partial(geo_command, is_slow=True)
+
+_BATCH = 32
+"""A cell with more members is divided, so that its parts outside of the area are skipped."""
+_MAX_DIVIDED_DEPTH = 24
+
+_CELL_STEPS = 80
+_CIRCLE_STEPS = 25
+_BOX_STEPS = 40
+"""To test one member."""
+_DETAIL_STEPS = 12
+_SORT_STEPS = 4
+_DETAIL_BYTES = POSITION_BYTES + 32
+
+_Match = tuple[float, bytes, float]
+"""Distance in metres, member and score."""
+
+_UNIT = "<M | KM | FT | MI>"
+_DETAILS = "[WITHCOORD] [WITHDIST] [WITHHASH]"
+_RADIUS = f"radius {_UNIT} {_DETAILS} [COUNT count [ANY]] [ASC | DESC]"
+_STORE = "[STORE key | STOREDIST key]"
+_SEARCH = (
+    "<FROMMEMBER member | FROMLONLAT longitude latitude> "
+    f"<BYRADIUS radius {_UNIT} | BYBOX width height {_UNIT}> [ASC | DESC] [COUNT count [ANY]]"
+)
+
+
+def _ranks(call: Call, places: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
+    """Yields ranges of ranks that together have all members in an area."""
+    cells = area.cells()[::-1]
+    while cells:
+        cell = cells.pop()
+        call.spend(_CELL_STEPS)
+        start, stop = map(places.rank, cell.scores)
+        if start == stop or not area.may_overlap(cell):
+            continue
+        if stop - start > _BATCH and cell.depth <= _MAX_DIVIDED_DEPTH:
+            cells += reversed(cell.quarters())
+        else:
+            for first in range(start, stop, _BATCH):
+                yield first, min(first + _BATCH, stop)
+
+
+def _matches(call: Call, places: SortedSet, area: Area) -> Iterator[_Match]:
+    steps = _BOX_STEPS if area.is_box else _CIRCLE_STEPS
+    for start, stop in _ranks(call, places, area):
+        for entry in read_entries(call, places, start, stop, steps):
+            score = score_of(entry)
+            distance_m = area.distance_within_m(position_of(score))
+            if distance_m is not None:
+                yield distance_m, member_of(entry), score
+
+
+def _run(call: Call, search: Search) -> Reply:
+    takes_any = b"ANY" in search.given
+    matches = _matches(call, search.places, Area(search.centre, search.lengths, search.unit_m))
+    count = min(search.count or len(search.places), len(search.places))
+    found = [*(islice(matches, count) if takes_any else matches)]
+    if search.order or (search.count and not takes_any):
+        found.sort(key=itemgetter(0), reverse=search.order == b"DESC")
+    del found[count:]
+    if search.destination is None:
+        return _answer(call, search, found)
+    call.spend((_SORT_STEPS + STORE_STEPS) * len(found))
+    scores = {
+        member: distance_m / search.unit_m if search.stores_distances else score
+        for distance_m, member, score in found
+    }
+    return store(call, search.destination, entries_of(scores))
+
+
+def _answer(call: Call, search: Search, found: list[_Match]) -> Reply:
+    members = [member for _, member, _ in found]
+    call.check_reply(sum(map(len, members)) + search.has_details * _DETAIL_BYTES * len(found))
+    if not search.has_details:
+        return members
+    call.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * (b"WITHCOORD" in search.given)))
+    rows: list[Reply] = []
+    for distance_m, member, score in found:
+        row: list[Reply] = [member]
+        if b"WITHDIST" in search.given:
+            row.append(distance_reply(distance_m / search.unit_m))
+        if b"WITHHASH" in search.given:
+            row.append(int(score))
+        if b"WITHCOORD" in search.given:
+            row.append(position_reply(score))
+        rows.append(row)
+    return rows
+
+
+@_command(
+    f"GEOSEARCH key {_SEARCH} {_DETAILS}",
+    "readonly",
+    "The members within a circle or box. COUNT takes the nearest, or with ANY the first found.",
+)
+def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
+    search = Search(call.collection(key, SortedSet))
+    search.parse("GEOSEARCH", SEARCH_OPTIONS, words)
+    return _run(call, search)
+
+
+@_command(
+    f"GEOSEARCHSTORE destination source {_SEARCH} [STOREDIST]",
+    "write denyoom",
+    "Stores the members that GEOSEARCH finds, with positions or distances. Answers their number.",
+    keys="w r",
+)
+def geosearchstore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
+    search = Search(call.collection(source, SortedSet), destination)
+    search.parse("GEOSEARCHSTORE", SEARCH_STORE_OPTIONS, words)
+    return _run(call, search)
+
+
+# ---------------------------------------------------------------------- the older forms
+
+
+def _radius_keys(first_option: int, words: list[bytes]) -> UsedKeys:
+    used = [(words[1], READ)]
+    options = iter(words[first_option:])
+    for word in options:
+        if word.upper() in {b"STORE", b"STOREDIST"}:
+            used += [(key, WRITE) for key in islice(options, 1)]
+    return used
+
+
+def _around_position(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
+    search = Search(call.collection(key, SortedSet))
+    search.set_option(b"FROMLONLAT", *words[:2])
+    search.set_option(b"BYRADIUS", *words[2:4])
+    search.parse("GEORADIUS", options, words[4:])
+    return _run(call, search)
+
+
+def _around_member(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
+    search = Search(call.collection(key, SortedSet))
+    if len(search.places):  # else Redis does not check the radius
+        search.set_option(b"FROMMEMBER", words[0])
+        search.set_option(b"BYRADIUS", *words[1:3])
+    search.parse("GEORADIUS", options, words[3:])
+    return _run(call, search)
+
+
+@_command(
+    f"GEORADIUS key longitude latitude {_RADIUS} {_STORE}",
+    "write denyoom movablekeys",
+    "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a position.",
+    keys=partial(_radius_keys, 6),
+)
+def georadius(call: Call, *words: bytes) -> Reply:
+    return _around_position(call, RADIUS_STORE_OPTIONS, *words)
+
+
+@_command(f"GEORADIUS_RO key longitude latitude {_RADIUS}", "readonly", "GEORADIUS as a read.")
+def georadius_ro(call: Call, *words: bytes) -> Reply:
+    return _around_position(call, RADIUS_OPTIONS, *words)
+
+
+@_command(
+    f"GEORADIUSBYMEMBER key member {_RADIUS} {_STORE}",
+    "write denyoom movablekeys",
+    "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a member.",
+    keys=partial(_radius_keys, 5),
+)
+def georadiusbymember(call: Call, *words: bytes) -> Reply:
+    return _around_member(call, RADIUS_STORE_OPTIONS, *words)
+
+
+@_command(f"GEORADIUSBYMEMBER_RO key member {_RADIUS}", "readonly", "GEORADIUSBYMEMBER as a read.")
+def georadiusbymember_ro(call: Call, *words: bytes) -> Reply:
+    return _around_member(call, RADIUS_OPTIONS, *words)
