@@ -51,7 +51,23 @@ def test_replies_and_data_equal_those_of_redis(redis, protocol, add, members, ca
 
 @needs_redis(7, 2)
 @pytest.mark.parametrize(
-    "text", ["", " ", " 3", "3 ", "3\0x", "\0", "-inf", "nan", "+.5e1", "1e", "1_0", "-0", "9" * 30]
+    "text",
+    [
+        "",
+        " ",
+        " 3",
+        "3 ",
+        "3\0x",
+        "\0",
+        "-inf",
+        "nan",
+        "+.5e1",
+        "1e",
+        "1_0",
+        "0x10",
+        "-0",
+        "9" * 30,
+    ],
 )
 def test_numbers_are_read_as_by_redis(redis, text):
     both = Comparison(redis, 2)
@@ -78,11 +94,20 @@ def server():
         ("BY none* ALPHA", [b"10", b"2", b"1"]),
         ("LIMIT 1 2 GET # GET h*->name", [b"2", b"two", b"10", None]),
         ("BY h*->name", ErrorReply("ERR", "One or more scores can't be converted into double")),
+        ("GET w2", [None] * 3),
         ("STORE b", ErrorReply("ERR", "syntax error")),
     ],
 )
 def test_options(server, line, reply):
     assert server.read("SORT_RO", "a", *line.split()) == reply
+
+
+def test_a_pattern_does_not_find_a_field_that_has_expired_and_is_not_freed_yet(server):
+    fields = [*range(1000), "name"]
+    server.write("HSET", "h2", *flat([(field, 1) for field in fields]), "stays", 1)
+    server.write("HPEXPIRE", "h2", 5, "FIELDS", len(fields), *fields)
+    server.now_ms += 5
+    assert server.write("SORT", "a", "GET", "h*->name") == [None] * 3
 
 
 def test_store_replaces_a_key_with_its_time_to_live_or_removes_it(server):
@@ -113,6 +138,8 @@ def test_a_hundred_thousand_members_are_sorted_with_patterns(server):
     [
         ("%R~a", "SORT a BY nosort", True),
         ("%W~a", "SORT a", False),
+        ("~a", "SORT a GET # GET w2", True),
+        ("~a", "SORT a GET # GET w*", False),
         ("~a,~w*", "SORT a BY w*", False),
         ("~a,~w*", "SORT_RO a get w*", False),
         ("~?", "SORT a GET *", False),

@@ -67,5 +67,5 @@ def keys_to_sort(words: list[bytes]) -> UsedKeys:
         return keys
     if options.destination is not None:
         keys.append((options.destination, WRITE))
-    patterns = options.gets if options.by is None else [options.by]
+    patterns = [each for each in (options.by or b"", *options.gets) if b"*" in each]
     return keys + [(pattern, READ_ALL) for pattern in patterns[:1]]
