@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
-from tests.kv.generated.lists import commands, pushes
+from tests.kv.generated.lists import commands, numeric_sorts, pushes
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
 
@@ -41,7 +41,7 @@ def with_list(*elements, **limits):
 @given(
     protocols,
     st.lists(pushes, min_size=2, max_size=4),
-    st.lists(commands | others, min_size=10, max_size=30),
+    st.lists(commands | numeric_sorts | others, min_size=10, max_size=30),
     st.lists(commands, max_size=5),
 )
 def test_replies_and_data_equal_those_of_redis(redis, protocol, first, calls, transaction):
