@@ -9,7 +9,9 @@
 enum { KEY_BYTES = 16, MAX_PIPELINE = 1024, MAX_VALUE_BYTES = 1024 * 1024 };
 
 // FILL writes the keys in order, and creates them. The others choose keys at random.
-typedef enum { FILL, SET, GET, SET_EX, INCR, MULTI, OPERATION_COUNT } Operation;
+typedef enum {
+    FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE, OPERATION_COUNT
+} Operation;
 
 typedef struct {
     Operation operation;

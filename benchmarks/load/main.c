@@ -252,7 +252,8 @@ static const Protocol *parse_protocol(const char *name) {
 }
 
 static Operation parse_operation(const char *name) {
-    const char *names[OPERATION_COUNT] = {"FILL", "SET", "GET", "SET EX", "INCR", "MULTI"};
+    const char *names[OPERATION_COUNT] = {"FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
+                                          "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE"};
     for (Operation operation = 0; operation < OPERATION_COUNT; operation++)
         if (strcmp(name, names[operation]) == 0)
             return operation;

@@ -7,7 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { MAX_LENGTH_LINE_BYTES = 32 };
+enum { MAX_LENGTH_LINE_BYTES = 32, SCORE_BYTES = 8 };
+
+#define TEN(...) FIVE(__VA_ARGS__), FIVE(__VA_ARGS__)
+#define FIVE(...) __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__
 
 // How the lines of an operation's replies begin. "$" stands for a value of the load's size.
 static const char *const *const EXPECTED[OPERATION_COUNT] = {
@@ -18,6 +21,8 @@ static const char *const *const EXPECTED[OPERATION_COUNT] = {
     [INCR] = (const char *[]){":", NULL},
     [MULTI] = (const char *[]){"+OK", "+QUEUED", "+QUEUED", "+QUEUED", "+QUEUED", // until EXEC
                                "*4\r", "$", "+OK", ":", ":", NULL},
+    [LPUSH ... ZADD] = (const char *[]){":", NULL},
+    [LRANGE ... ZRANGE] = (const char *[]){"*100\r", TEN(TEN("$")), NULL},
 };
 
 static const char *const GREETED[] = {"+", NULL};
@@ -78,6 +83,30 @@ static void request(Channel *channel, const char *key) {
         append_text(output, "*2\r\n$4\r\nINCR\r\n$5\r\ncount\r\n");
         append_text(output, "*2\r\n$3\r\nDEL\r\n$4\r\nnone\r\n");
         append_text(output, "*1\r\n$4\r\nEXEC\r\n");
+        break;
+    case LPUSH:
+        append_text(output, "*3\r\n$5\r\nLPUSH\r\n$4\r\nlist\r\n");
+        append_argument(output, "", load.value, load.value_bytes);
+        break;
+    case HSET:
+        append_text(output, "*4\r\n$4\r\nHSET\r\n$4\r\nhash\r\n");
+        append_argument(output, "", key, KEY_BYTES);
+        append_argument(output, "", load.value, load.value_bytes);
+        break;
+    case SADD:
+        append_text(output, "*3\r\n$4\r\nSADD\r\n$3\r\nset\r\n");
+        append_argument(output, "", key, KEY_BYTES);
+        break;
+    case ZADD: // the last digits of the member are its score
+        append_text(output, "*4\r\n$4\r\nZADD\r\n$4\r\nzset\r\n");
+        append_argument(output, "", key + KEY_BYTES - SCORE_BYTES, SCORE_BYTES);
+        append_argument(output, "", key, KEY_BYTES);
+        break;
+    case LRANGE:
+        append_text(output, "*4\r\n$6\r\nLRANGE\r\n$6\r\nlisted\r\n$1\r\n0\r\n$2\r\n99\r\n");
+        break;
+    case ZRANGE:
+        append_text(output, "*4\r\n$6\r\nZRANGE\r\n$6\r\nranked\r\n$1\r\n0\r\n$2\r\n99\r\n");
         break;
     default:
         append_set(output, key);

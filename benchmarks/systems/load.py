@@ -35,6 +35,7 @@ class Load(NamedTuple):
     Attributes:
         operation: `SET`, `GET` or `FILL`; for RESP also `SET EX` and `INCR`; except for ZooKeeper
             also `MULTI`, a transaction of four commands. See `fill` for those that need keys.
+            `benchmarks.collection_speed` has those on collections.
         connections: the number of connections.
         pipeline: how many requests each connection sends at once.
         is_spread: whether the connections are spread over all nodes, not only to the leader.

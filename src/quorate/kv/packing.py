@@ -1,7 +1,7 @@
 """Packs small collections, and computes the memory of what a database keeps.
 
 The sizes decide which write is refused at `maxmemory`. So they follow from the content alone, and
-belong to level 5. `python -m benchmarks.memory` compares them with real memory.
+belong to level 5. `python -m benchmarks.collection_memory` compares them with real memory.
 """
 
 from typing import Final

@@ -1,0 +1,124 @@
+"""Measures snapshots, a restart and a new node with a very large collection of each type.
+
+    python -m benchmarks.large_collections [--members 1000000]
+
+1,000 writes a second add members to the four collections, while one node after the other takes a
+snapshot. Then all nodes are killed and started, and at last one is replaced by an empty one.
+"""
+
+import argparse
+import asyncio
+import random
+import shutil
+import tempfile
+import time
+from pathlib import Path
+
+from benchmarks.cluster_watch import ClusterWatch, Span, read_stalls, resident_mib
+from benchmarks.collection_data import KINDS, adding, filling
+from benchmarks.snapshot import (
+    WATCHED_SERVER,
+    is_within,
+    show_comparison,
+    show_stall_header,
+    show_stalls,
+    wait_until_caught_up,
+    wait_without_snapshots,
+)
+from benchmarks.write_load import WriteLoad, run
+
+from quorate.runtime.ask import ask
+from quorate.runtime.local_cluster import QUORATE, LocalCluster
+from quorate.wire.resp_client import encode_command
+
+RATE = 1000
+PAUSE_S = 5.0
+
+
+class CollectionLoad(WriteLoad):
+    """Adds or replaces random members."""
+
+    def _request(self) -> bytes:
+        kind = random.choice(KINDS)
+        return encode_command(*adding(kind, kind.encode(), [random.randrange(2 * self._keys)]))
+
+
+def show_memory(title: str, mib: list[float]) -> None:
+    print(f"{title}: {', '.join(f'{each:.0f}' for each in mib)} MiB", flush=True)
+
+
+async def measure_snapshots(cluster: LocalCluster, server: str, members: int) -> None:
+    watch, load = ClusterWatch(cluster), CollectionLoad(server, keys=members, value_bytes=0)
+    watching = asyncio.create_task(watch.run())
+    await wait_without_snapshots(watch)
+    await load.connect(10)
+    begun = time.perf_counter()
+    async with load.steady(RATE):
+        for member in cluster.members:
+            await asyncio.sleep(PAUSE_S)
+            await ask(member.client, b"QUORATE.SNAPSHOT", timeout_s=5)
+            await watch.wait_for_snapshots(member.id, 1)
+    load.close()
+    watching.cancel()
+    spans: list[Span] = [own[-1] for own in watch.snapshots.values()]
+    print(f"snapshots took {', '.join(f'{span.end - span.begin:.1f}' for span in spans)} s")
+    show_memory("peak memory", [*watch.peak_mib.values()])
+    show_comparison(load.take_sample(), spans, begun)
+    show_stall_header()
+    for node, span in zip(watch.snapshots, spans, strict=True):
+        stalls = [each for each in read_stalls(cluster, node) if is_within(each.end, [span])]
+        show_stalls(f"node {node}, snapshot", stalls)
+
+
+async def measure_restart(cluster: LocalCluster) -> None:
+    cluster.kill(*cluster.running)
+    begun = time.perf_counter()
+    cluster.start()
+    leader = await cluster.wait_until_serving()
+    print(f"\nafter a kill of all nodes, the cluster serves in {time.perf_counter() - begun:.1f} s")
+    for node in cluster.running:
+        await wait_until_caught_up(cluster, node, leader.id)
+    show_memory("memory", [resident_mib(cluster.pid(node)) for node in cluster.running])
+
+
+async def measure_new_node(cluster: LocalCluster) -> None:
+    leader = await cluster.wait_until_serving()
+    new = next(member for member in cluster.members if member.id != leader.id)
+    cluster.kill(new.id)
+    shutil.rmtree(cluster.data_dir(new.id))
+    begun = time.perf_counter()
+    cluster.start_node(new.id, join=True)
+    while None in await cluster.statuses():  # noqa: ASYNC110 - another process
+        await asyncio.sleep(0.1)
+    command = (*QUORATE, "member", "rejoin", new.client, "--servers", leader.client_address)
+    rejoin = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.DEVNULL)
+    assert await rejoin.wait() == 0
+    await wait_until_caught_up(cluster, new.id, leader.id)
+    print(f"an empty node has all data after {time.perf_counter() - begun:.1f} s")
+    show_memory("its memory", [resident_mib(cluster.pid(new.id))])
+
+
+async def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--members", type=int, default=1_000_000)
+    members = parser.parse_args().members
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        LocalCluster.create(Path(directory), program=WATCHED_SERVER) as cluster,
+    ):
+        cluster.start()
+        leader = await cluster.wait_until_serving()
+        for kind in KINDS:
+            for words in filling(kind, kind.encode(), members):
+                assert isinstance(await ask(leader.client_address, *words, timeout_s=10), int)
+        show_stall_header()
+        for node in cluster.running:
+            show_stalls(f"node {node}, filling", read_stalls(cluster, node))
+        await measure_snapshots(cluster, leader.client_address, members)
+        print(f"elections: {(await cluster.wait_until_serving()).term - leader.term}")
+        await measure_restart(cluster)
+        await measure_new_node(cluster)
+
+
+if __name__ == "__main__":
+    run(main())
