@@ -8,7 +8,6 @@ snapshot. Then all nodes are killed and started, and at last one is replaced by 
 
 import argparse
 import asyncio
-import random
 import shutil
 import tempfile
 import time
@@ -39,8 +38,8 @@ class CollectionLoad(WriteLoad):
     """Adds or replaces random members."""
 
     def _request(self) -> bytes:
-        kind = random.choice(KINDS)
-        return encode_command(*adding(kind, kind.encode(), [random.randrange(2 * self._keys)]))
+        kind = self._rng.choice(KINDS)
+        return encode_command(*adding(kind, kind.encode(), [self._rng.randrange(2 * self._keys)]))
 
 
 def show_memory(title: str, mib: list[float]) -> None:
