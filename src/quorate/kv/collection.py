@@ -5,7 +5,7 @@ command waits for a million members. Whatever it returns follows from the comman
 never from how it is laid out in memory: that may differ after a restore.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
 COLLECTIONS_LEVEL: Final = 5
@@ -22,6 +22,11 @@ MAX_PACKED_BYTES: Final = 1024
 
 Parts = Iterator[tuple[object, int]]
 """Parts as MessagePack encodes them, each with about its size in bytes."""
+
+
+def total_length(elements: Sequence[bytes]) -> int:
+    """Returns how many bytes these elements have together."""
+    return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
 
 
 class Collection:

@@ -6,9 +6,10 @@ They pay for each block of elements before they look at it, so they work near th
 from itertools import islice
 from typing import Final
 
+from quorate.kv.collection import total_length
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
-from quorate.kv.list_value import List, total_length
+from quorate.kv.list_value import List
 from quorate.kv.lists import check_elements, list_command, read_range
 from quorate.kv.members import REPLY_STEPS
 from quorate.kv.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error

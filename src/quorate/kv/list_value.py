@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from quorate.kv.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection, Parts
+from quorate.kv.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection, Parts, total_length
 
 CHUNK_ELEMENTS: Final = 128
 """No chunk is longer, and none is empty."""
@@ -20,11 +20,6 @@ _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
-
-
-def total_length(elements: Sequence[bytes]) -> int:
-    """Returns how many bytes these elements have together."""
-    return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
 
 
 class List(Collection):

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
-from quorate.kv.list_value import List, total_length
+from quorate.kv.list_value import List
 from quorate.kv.members import REPLY_STEPS
 from quorate.kv.parsing import index_range, keys_to_pop, parse_count, parse_either, parse_multi_pop
 from quorate.kv.replies import NULL_ARRAY, OK, Reply

@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator
 from typing import Any, Final
 
+from quorate.kv.collection import total_length
 from quorate.kv.doubles import parse_double
 from quorate.kv.errors import CommandError
 from quorate.kv.hashed_dict import HashedDict
@@ -23,7 +24,6 @@ from quorate.kv.sorted_results import (
     STORE_STEPS,
     pairs_of,
     store,
-    total_length,
 )
 from quorate.kv.sorted_sets import command
 from quorate.kv.sorted_value import SortedSet, entries_of, member_of

@@ -2,11 +2,12 @@
 
 from typing import Final
 
+from quorate.kv.collection import total_length
 from quorate.kv.keyspace import Call
 from quorate.kv.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.kv.replies import NULL_ARRAY, Reply, Shape, Shaped
 from quorate.kv.sorted_bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
-from quorate.kv.sorted_results import SCORED_STEPS, read_entries, total_length, with_scores
+from quorate.kv.sorted_results import SCORED_STEPS, read_entries, with_scores
 from quorate.kv.sorted_sets import command
 from quorate.kv.sorted_value import SortedSet, member_of, score_of
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
+from quorate.kv.collection import total_length
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply, Shape, Shaped
 from quorate.kv.sorted_value import SortedSet, member_of, score_of
@@ -21,11 +22,6 @@ def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int
     entries = value.entries(start, stop)
     call.spend(total_length(entries) // BYTES_PER_STEP)
     return entries
-
-
-def total_length(strings: list[bytes]) -> int:
-    """Returns the sum of their lengths."""
-    return sum(len(string) for string in strings)
 
 
 def with_scores(entries: list[bytes]) -> list[bytes | float]:

@@ -4,7 +4,7 @@ import math
 from functools import partial
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.definition import Family
 from quorate.kv.doubles import format_double, parse_double
 from quorate.kv.errors import CommandError
@@ -13,7 +13,7 @@ from quorate.kv.members import parse_random_count, random_member, random_members
 from quorate.kv.parsing import syntax_error
 from quorate.kv.replies import NULL_ARRAY, Reply
 from quorate.kv.scanning import scan_members
-from quorate.kv.sorted_results import BYTES_PER_STEP, SCORED_STEPS, pairs_of, total_length
+from quorate.kv.sorted_results import BYTES_PER_STEP, SCORED_STEPS, pairs_of
 from quorate.kv.sorted_value import SortedSet
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")

@@ -6,13 +6,13 @@
 from functools import partial
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL, Collection
+from quorate.kv.collection import COLLECTIONS_LEVEL, Collection, total_length
 from quorate.kv.definition import Family
 from quorate.kv.doubles import parse_double
 from quorate.kv.errors import CommandError
 from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Call
-from quorate.kv.list_value import List, total_length
+from quorate.kv.list_value import List
 from quorate.kv.lists import read_range
 from quorate.kv.members import REPLY_STEPS, all_members
 from quorate.kv.replies import Reply
