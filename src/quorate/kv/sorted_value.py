@@ -84,7 +84,8 @@ class SortedSet(Keyed[float]):
         assert score is not None
         return score
 
-    def set(self, member: bytes, value: float) -> float | None:
+    def set(self, member: bytes, value: object) -> float | None:
+        assert isinstance(value, float)  # mypyc cannot override a generic argument with a float
         old, order = super().set(member, value or 0.0), self._order
         if order is None:
             if not self.is_small:
