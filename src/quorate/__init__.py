@@ -8,6 +8,7 @@ its outcome is known, and the write is still executed only once:
     with Clerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
         clerk.put("greeting", "hello")
         clerk.get("greeting")  # b"hello"
+        clerk.list("jobs").push_back("paint")  # a `ListHandle`; each collection has its handle
 
 `Transaction` and `AsyncTransaction` are what their transactions read and write with.
 `ClerkSettings` holds their limits and timeouts. The exceptions are what their calls can raise.
@@ -27,6 +28,8 @@ from quorate.clerk.errors import (
     NoPermissionError,
     NotExecutedError,
     OutcomeUnknownError,
+    OutOfMemoryError,
+    PartlyExecutedError,
     ReplyLostError,
     SessionExpiredError,
     SessionMisusedError,
@@ -35,27 +38,51 @@ from quorate.clerk.errors import (
     TooManySessionsError,
     UnavailableError,
 )
+from quorate.clerk.pending import Pending
 from quorate.clerk.settings import ClerkSettings
 from quorate.runtime.async_clerk import AsyncClerk
 from quorate.runtime.clerk import Clerk
+from quorate.runtime.handles.distinct import DistinctHandle
+from quorate.runtime.handles.hashes import HashHandle
+from quorate.runtime.handles.lists import ListHandle
+from quorate.runtime.handles.modes import Async, Blocking, InAsyncTransaction, InTransaction
+from quorate.runtime.handles.places import Coordinates, Nearby, PlacesHandle
+from quorate.runtime.handles.sets import SetHandle
+from quorate.runtime.handles.sorted_sets import Scored, SortedSetHandle
 from quorate.runtime.transactions import AsyncTransaction, Transaction
 
 __all__ = [
     "AccessError",
+    "Async",
     "AsyncClerk",
     "AsyncTransaction",
     "AuthenticationError",
+    "Blocking",
     "Clerk",
     "ClerkError",
     "ClerkSettings",
     "CommandError",
+    "Coordinates",
+    "DistinctHandle",
+    "HashHandle",
+    "InAsyncTransaction",
+    "InTransaction",
+    "ListHandle",
+    "Nearby",
     "NoPermissionError",
     "NotExecutedError",
+    "OutOfMemoryError",
     "OutcomeUnknownError",
+    "PartlyExecutedError",
+    "Pending",
+    "PlacesHandle",
     "ReplicatedMachine",
     "ReplyLostError",
+    "Scored",
     "SessionExpiredError",
     "SessionMisusedError",
+    "SetHandle",
+    "SortedSetHandle",
     "TlsError",
     "TooManyCallsError",
     "TooManySessionsError",

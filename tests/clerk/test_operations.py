@@ -6,7 +6,6 @@ from hypothesis import strategies as st
 
 from quorate.clerk.errors import CommandError
 from quorate.clerk.operations import (
-    UnexpectedReplyError,
     append,
     compare_and_set,
     delete,
@@ -19,6 +18,7 @@ from quorate.clerk.operations import (
     scan,
     time_to_live,
 )
+from quorate.clerk.replies import UnexpectedReplyError
 from quorate.kv.glob import glob_matches
 from quorate.wire.resp_limits import RequestLimits
 
@@ -130,7 +130,7 @@ def test_value_of_wrong_type_is_refused(make, name):
 
 def test_scan_continues_until_cursor_is_0():
     first = scan("a").result_of([b"17", [b"a1", b"a2"]])
-    assert first.keys == [b"a1", b"a2"]
+    assert first.items == [b"a1", b"a2"]
     assert first.following.arguments == (b"SCAN", b"17", b"MATCH", b"a*", b"COUNT", b"1000")
     assert first.following.result_of([b"0", []]) == ([], None)
 

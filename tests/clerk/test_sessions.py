@@ -311,3 +311,8 @@ def test_repeated_expiry_is_slowed_down():
         assert clerk.wait() == ["> QUORATE.SESSION"]
         clerk.reply(session)
     assert clerk.now > 500_000
+
+
+def test_full_memory_is_certain_after_a_lost_reply():
+    (outcome,) = clerk_with_resent_write().reply(ErrorReply("OOM", "command not allowed"))
+    assert "OutOfMemoryError" in outcome

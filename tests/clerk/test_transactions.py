@@ -3,9 +3,8 @@
 import pytest
 
 from quorate.clerk.errors import CommandError
-from quorate.clerk.operations import UnexpectedReplyError
+from quorate.clerk.replies import UnexpectedReplyError
 from quorate.clerk.transactions import Reading, TransactionRun, read
-from quorate.kv.replies import ErrorReply
 
 
 def sent(operation):
@@ -56,7 +55,7 @@ def test_commit(run):
     assert sent(operation) == "QUORATE.EXEC 2 5 1 a 7 0 b 5 SET a 3 PX 1500 2 DEL c"
     assert operation.result_of([b"OK", 0]) is True
     assert operation.result_of(None) is False
-    for reply in (b"OK", [b"OK", ErrorReply("ERR", "no")]):
+    for reply in (b"OK", [b"OK"]):
         with pytest.raises(UnexpectedReplyError):
             operation.result_of(reply)
 

@@ -62,6 +62,7 @@ def test_wrong_quotes(line, error):
         (b"-ERR no \x1b[2J\r\n", [r"(error) ERR no \x1b[2J"]),
         (b"*0\r\n", ["(empty array)"]),
         (b"%0\r\n", ["(empty map)"]),
+        (b"~0\r\n", ["(empty set)"]),
         (b"=6\r\ntxt:hi\r\n", ['"hi"']),
         (b"*2\r\n*2\r\n:1\r\n:2\r\n+x\r\n", ["1) 1) (integer) 1", "   2) (integer) 2", "2) x"]),
         (

@@ -126,7 +126,15 @@ def test_every_command_is_tested():
     # In the modules on levels, members, server commands, servers, snapshots, transactions.
     elsewhere = {"DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK"}
-    elsewhere |= {"QUORATE.EXEC", "QUORATE.READ", "TIME", "WAIT", "ROLE", "SENTINEL"}
+    elsewhere |= {
+        "QUORATE.EXEC",
+        "QUORATE.READ",
+        "QUORATE.TYPE",
+        "TIME",
+        "WAIT",
+        "ROLE",
+        "SENTINEL",
+    }
     elsewhere |= {"ACL", "BGSAVE", "LASTSAVE"}
     on_data = {name.decode() for name, command in PRESENT.items() if command.run is not None}
     others = {name.decode() for name in PRESENT} - on_data  # those on the data: in tests/kv

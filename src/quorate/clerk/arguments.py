@@ -5,6 +5,9 @@ The exception is an argument that is too large for any server to read: the serve
 connection without an answer, and the Clerk would send the write again and again.
 """
 
+import math
+from collections.abc import Iterable
+
 from quorate.clerk.errors import CommandError
 from quorate.wire.resp_limits import RequestLimits
 
@@ -59,3 +62,42 @@ def encode_ttl(ttl: float) -> bytes:
     if not 0 < ttl <= MAX_TTL_S:  # also refuses nan
         raise ValueError(f"ttl must be more than 0 and at most {MAX_TTL_S} seconds; got {ttl}")
     return b"%d" % max(1, round(ttl * 1000))
+
+
+def encode_all(name: str, texts: Iterable[bytes | str]) -> list[bytes]:
+    """Does as `encode` for one or more arguments; raises `ValueError` for none."""
+    encoded = [encode(name, text) for text in texts]
+    if not encoded:
+        raise ValueError(f"at least one {name} is needed")
+    return encoded
+
+
+def encode_count(name: str, count: int) -> bytes:
+    """Does as `encode_integer`; raises `ValueError` for a negative number."""
+    encoded = encode_integer(name, count)
+    if count < 0:
+        raise ValueError(f"{name} must not be negative; got {count}")
+    return encoded
+
+
+def encode_float(name: str, number: float) -> bytes:
+    """Returns a number in decimal, with all its digits.
+
+    Raises:
+        TypeError: it is not a number.
+        ValueError: it is nan.
+    """
+    if isinstance(number, bool) or not isinstance(number, int | float):
+        raise TypeError(f"{name} must be a number, not {type(number).__name__}")
+    if math.isnan(number):
+        raise ValueError(f"{name} must be a number, not nan")
+    return repr(float(number)).encode()
+
+
+def encode_slice(start: int, stop: int | None) -> tuple[bytes, bytes]:
+    """Returns the first and the last position of `[start:stop]`; Redis includes both."""
+    first = encode_integer("start", start)
+    if stop is None:
+        return first, b"-1"
+    encode_integer("stop", stop)
+    return (first, b"%d" % (stop - 1)) if stop else (b"1", b"0")

@@ -24,6 +24,7 @@ from quorate.clerk.connections import ServerConnections, Unanswered
 from quorate.clerk.deadlines import Deadlines
 from quorate.clerk.errors import (
     AccessError,
+    ClerkError,
     Meaning,
     NotExecutedError,
     OutcomeUnknownError,
@@ -33,8 +34,9 @@ from quorate.clerk.errors import (
     exception_of,
     meaning_of,
 )
-from quorate.clerk.operations import Operation, UnexpectedReplyError, integer
+from quorate.clerk.operations import Operation
 from quorate.clerk.ready import CallOutcome, ClerkReady
+from quorate.clerk.replies import UnexpectedReplyError, integer
 from quorate.clerk.requests import (
     Arguments,
     ClerkRequest,
@@ -281,7 +283,10 @@ class ClerkCore:
     def _answered(self, request: ClerkRequest, reply: ReceivedReply) -> None:
         match request:
             case WriteCall():
-                result = request.operation.result_of(reply)
+                try:
+                    result = request.operation.result_of(reply)
+                except ClerkError as error:
+                    result = error
                 if not request.has_ended:
                     self._finish(request, result)
                 self._writes.answered(request)

@@ -22,9 +22,13 @@ class CommandError(NotExecutedError):
     """The servers refuse the command, because its value is too large for example.
 
     Calling again with the same arguments does not help. The text begins with the server's own:
-    `ERR ...`, or `WRONGTYPE ...` if the key holds no string. A key or value that no server would
+    `ERR ...`, or `WRONGTYPE ...` if the key holds another type. A key or value that no server would
     read is refused by the Clerk itself.
     """
+
+
+class OutOfMemoryError(NotExecutedError):
+    """The data has reached `maxmemory`. Reads and removals still work."""
 
 
 class AccessError(NotExecutedError):
@@ -75,6 +79,10 @@ class ReplyLostError(OutcomeUnknownError):
     """The write was executed once, and the servers have not kept its reply."""
 
 
+class PartlyExecutedError(OutcomeUnknownError):
+    """A write of a transaction failed on the servers, and its other writes were executed once."""
+
+
 class SessionMisusedError(OutcomeUnknownError):
     """Another program has used the number of this write: it writes in the Clerk's session."""
 
@@ -102,6 +110,8 @@ class Meaning(enum.Enum):
 _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "ERR": (Meaning.INVALID, CommandError),
     "WRONGTYPE": (Meaning.INVALID, CommandError),
+    "INVALIDOBJ": (Meaning.INVALID, CommandError),
+    "OOM": (Meaning.INVALID, OutOfMemoryError),
     "NOAUTH": (Meaning.INVALID, AuthenticationError),
     "WRONGPASS": (Meaning.INVALID, AuthenticationError),
     "NOPERM": (Meaning.INVALID, NoPermissionError),
@@ -146,4 +156,6 @@ def error_of(refusal: ErrorReply) -> ClerkError:
     text = str(refusal)
     if text.startswith(_LACKING_OPERATION):
         text = f"{text.strip()}; the cluster has this operation after `quorate member raise-level`"
+    elif refusal.code == "OOM":
+        text = f"{text} Remove data, or raise the limit with `CONFIG SET maxmemory`"
     return exception_of(refusal.code)(text)

@@ -5,12 +5,20 @@
 
 import re
 from collections.abc import Callable
-from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
 from quorate.clerk.arguments import encode, encode_integer, encode_ttl
+from quorate.clerk.replies import (
+    UnexpectedReplyError,
+    check_ok,
+    integer,
+    is_positive,
+    seconds_left,
+    strings,
+    value_or_none,
+)
 from quorate.wire.resp_client import ReceivedReply
 
 Result = TypeVar("Result")
@@ -20,10 +28,6 @@ _SCANNED_KEYS = b"1000"
 _find_special_characters = re.compile(rb"[*?\[\]\\]")
 
 
-class UnexpectedReplyError(Exception):
-    """The command never has such a reply, so the other end is no server of Quorate."""
-
-
 class Operation(msgspec.Struct, Generic[Result], frozen=True):
     """One command for the servers.
 
@@ -31,17 +35,22 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
         arguments: the command's name and its arguments.
         is_write: whether it is sent in a session, to be executed at most once.
         result_of: converts a reply that is not an error into the caller's result. Raises
-            `UnexpectedReplyError` if the command never has such a reply.
+            `UnexpectedReplyError` if the command never has such a reply, and a `ClerkError` if the
+            reply holds a failure.
+        keys: of an operation on collections, for transactions.
+        type_name: what `TYPE` has to say of each of these keys if it exists.
     """
 
     arguments: tuple[bytes, ...]
     is_write: bool
     result_of: Callable[[ReceivedReply], Result]
+    keys: tuple[bytes, ...] = ()
+    type_name: bytes = b""
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:
     """Sets `key` to `value`; with `ttl`, the key expires after as many seconds."""
-    return Operation(set_command(key, value, ttl), True, _check_ok)
+    return Operation(set_command(key, value, ttl), True, check_ok)
 
 
 def set_command(key: bytes | str, value: bytes | str, ttl: float | None) -> tuple[bytes, ...]:
@@ -73,7 +82,7 @@ def increment(key: bytes | str, by: int = 1) -> Operation[int]:
 
 def delete(key: bytes | str) -> Operation[bool]:
     """Deletes `key`; results in whether it existed."""
-    return Operation((b"DEL", encode("key", key)), True, _is_positive)
+    return Operation((b"DEL", encode("key", key)), True, is_positive)
 
 
 def expire(key: bytes | str, ttl: float | None) -> Operation[bool]:
@@ -82,8 +91,8 @@ def expire(key: bytes | str, ttl: float | None) -> Operation[bool]:
     With None, the key does not expire any more, and the result is whether it would have.
     """
     if ttl is None:
-        return Operation((b"PERSIST", encode("key", key)), True, _is_positive)
-    return Operation((b"PEXPIRE", encode("key", key), encode_ttl(ttl)), True, _is_positive)
+        return Operation((b"PERSIST", encode("key", key)), True, is_positive)
+    return Operation((b"PEXPIRE", encode("key", key), encode_ttl(ttl)), True, is_positive)
 
 
 def get(key: bytes | str) -> Operation[bytes]:
@@ -98,99 +107,69 @@ def get_or_none(key: bytes | str) -> Operation[bytes | None]:
 
 def exists(key: bytes | str) -> Operation[bool]:
     """Reads whether `key` exists."""
-    return Operation((b"EXISTS", encode("key", key)), False, _is_positive)
+    return Operation((b"EXISTS", encode("key", key)), False, is_positive)
 
 
 def time_to_live(key: bytes | str) -> Operation[float | None]:
     """Reads in how many seconds `key` expires: None for never, 0.0 if there is no such key."""
-    return Operation((b"PTTL", encode("key", key)), False, _seconds_left)
+    return Operation((b"PTTL", encode("key", key)), False, seconds_left)
 
 
 # --------------------------------------------------------------------- scans
 
 
-class ScanStep(NamedTuple):
-    """Some of the keys that a scan finds.
+class ScanStep(NamedTuple, Generic[Result]):
+    """Some of the keys or members that a scan finds.
 
     Attributes:
-        keys: none of them comes in another step.
+        items: none of them comes in another step.
         following: finds more; None at the end.
     """
 
-    keys: list[bytes]
-    following: "Operation[ScanStep] | None"
+    items: list[Result]
+    following: "Operation[ScanStep[Result]] | None"
 
 
-def scan(prefix: bytes | str) -> Operation[ScanStep]:
+def scan(prefix: bytes | str) -> Operation[ScanStep[bytes]]:
     """Begins to look for all keys that begin with `prefix`."""
+    return in_steps(Operation((b"SCAN",), False, strings), prefix)
+
+
+def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanStep[Result]]:
+    """Returns the first step of a scan.
+
+    Args:
+        command: has the words before the cursor, and converts the items of a step.
+        prefix: of the keys or members.
+    """
     encoded = encode("prefix", prefix)
     pattern = _find_special_characters.sub(rb"\\\g<0>", encoded) + b"*"
-    return _scan_from(b"0", (b"MATCH", pattern) if encoded else ())
+    condition = (b"MATCH", pattern) if encoded else ()
 
+    def step_from(cursor: bytes) -> Operation[ScanStep[Result]]:
+        # The cursor is a position in an order that never changes, so no item comes twice.
+        arguments = (*command.arguments, cursor, *condition, b"COUNT", _SCANNED_KEYS)
+        return Operation(arguments, False, convert, command.keys, command.type_name)
 
-def _scan_from(cursor: bytes, condition: tuple[bytes, ...]) -> Operation[ScanStep]:
-    # The cursor is a position in an order of the keys that never changes, so no key comes twice.
-    arguments = (b"SCAN", cursor, *condition, b"COUNT", _SCANNED_KEYS)
-    return Operation(arguments, False, partial(_scan_step, condition))
+    def convert(reply: ReceivedReply) -> ScanStep[Result]:
+        match reply:
+            case [bytes(cursor), items]:
+                following = None if cursor == b"0" else step_from(cursor)
+                return ScanStep(command.result_of(items), following)
+        raise UnexpectedReplyError("expected a cursor and items")
 
-
-def _scan_step(condition: tuple[bytes, ...], reply: ReceivedReply) -> ScanStep:
-    match reply:
-        case [bytes(cursor), [*keys]]:
-            following = None if cursor == b"0" else _scan_from(cursor, condition)
-            return ScanStep([_string(key) for key in keys], following)
-    raise UnexpectedReplyError("expected a cursor and keys")
+    return step_from(b"0")
 
 
 # --------------------------------------------------------------------- replies
-
-
-def integer(reply: ReceivedReply) -> int:
-    """Returns the reply, which must be an integer.
-
-    Raises:
-        UnexpectedReplyError: it is not.
-    """
-    if isinstance(reply, int):
-        return reply
-    raise UnexpectedReplyError(f"expected an integer, got {type(reply).__name__}")
-
-
-def value_or_none(reply: ReceivedReply) -> bytes | None:
-    """Returns the reply, which must be a string or nil.
-
-    Raises:
-        UnexpectedReplyError: it is not.
-    """
-    return None if reply is None else _string(reply)
 
 
 def _value_or_empty(reply: ReceivedReply) -> bytes:
     return value_or_none(reply) or b""
 
 
-def _string(reply: ReceivedReply) -> bytes:
-    if isinstance(reply, bytes):
-        return reply
-    raise UnexpectedReplyError(f"expected a string, got {type(reply).__name__}")
-
-
-def _is_positive(reply: ReceivedReply) -> bool:
-    return integer(reply) > 0
-
-
-def _check_ok(reply: ReceivedReply) -> None:
-    if reply != b"OK":
-        raise UnexpectedReplyError(f"expected OK, got {type(reply).__name__}")
-
-
 def _is_ok(reply: ReceivedReply) -> bool:
     if reply is None:
         return False
-    _check_ok(reply)
+    check_ok(reply)
     return True
-
-
-def _seconds_left(reply: ReceivedReply) -> float | None:
-    milliseconds = integer(reply)
-    return None if milliseconds == -1 else max(0, milliseconds) / 1000  # -2: there is no such key

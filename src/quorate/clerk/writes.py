@@ -127,6 +127,8 @@ class Writes:
             self._pause(now)
         elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:
             write.in_doubt = True
+        elif refusal.code == "OOM":  # decided in the log, so it answers every sending
+            write.in_doubt = False
         if write.has_ended:
             return failed
         if meaning in {Meaning.INVALID, Meaning.SESSION_MISUSED}:

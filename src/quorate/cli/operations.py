@@ -14,6 +14,7 @@ import click
 from quorate.clerk.arguments import MAX_TTL_S
 from quorate.clerk.errors import (
     AccessError,
+    CommandError,
     NotExecutedError,
     OutcomeUnknownError,
     UnavailableError,
@@ -123,7 +124,12 @@ def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
     1 if KEY does not exist.
     """
     with _clerk(servers, access) as clerk:
-        value = clerk.get_or_none(key, timeout=timeout)
+        try:
+            value = clerk.get_or_none(key, timeout=timeout)
+        except CommandError as error:
+            if str(error).startswith("WRONGTYPE"):
+                raise _not_a_string(key) from error
+            raise
     if value is None:
         raise _missing(key)
     click.echo(value, nl=sys.stdout.isatty())
@@ -175,6 +181,14 @@ def scan(
     with _clerk(servers, access) as clerk:
         for key in clerk.scan(prefix, timeout=timeout):
             click.echo(key + end, nl=False)
+
+
+def _not_a_string(key: bytes) -> CommandError:
+    return CommandError(
+        f"WRONGTYPE {os.fsdecode(key)!r} holds a collection. In `quorate shell`, `TYPE key` tells "
+        "its kind; read a list with `LRANGE key 0 -1`, a hash with `HGETALL key`, a set with "
+        "`SMEMBERS key`, a zset with `ZRANGE key 0 -1 WITHSCORES`"
+    )
 
 
 def _missing(key: bytes) -> CommandFailure:

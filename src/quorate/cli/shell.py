@@ -20,6 +20,7 @@ from quorate.cli.shell_editing import line_editor
 from quorate.cli.shell_help import Help
 from quorate.cli.shell_replies import ReceivedReply
 from quorate.cli.shell_session import NoServerError, Session, UnansweredError
+from quorate.cli.shell_shapes import Shapes
 from quorate.cli.shell_text import escape, format_reply, format_text, split_words
 from quorate.kv.replies import ErrorReply
 from quorate.runtime.access import Access
@@ -59,6 +60,7 @@ class _Shell:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._help: Help | None = None
+        self._shapes = Shapes()
         self._status = 0
         self._command = b""  # that waits for its reply
 
@@ -127,7 +129,7 @@ class _Shell:
         server = self._session.server
         self._command = name
         try:
-            reply = self._session.execute(words)
+            reply = self._shapes.arrange(words, self._session.execute(words))
             self._command = b""
             self._show(reply, is_text=_answers_text(b" ".join(words)) is not None)
             if name in _SUBSCRIPTIONS and not isinstance(reply, ErrorReply):

@@ -12,11 +12,16 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 ReceivedReply: TypeAlias = (
     "int | float | bytes | SimpleString | ErrorReply | list[ReceivedReply] "
-    "| dict[Any, ReceivedReply] | None"
+    "| dict[Any, ReceivedReply] | tuple[ReceivedReply, ReceivedReply] | None"
 )
+"""A tuple is a member with its score or value, as `shell_shapes` finds them."""
 
 _MAX_LINE_BYTES = 64 * 1024
 _MAX_DEPTH = 16  # of arrays within arrays
+
+
+class SetReply(list[ReceivedReply]):
+    """A set, in the order in which it was sent."""
 
 
 def read_reply(stream: BinaryIO, depth: int = 0) -> ReceivedReply:
@@ -65,6 +70,8 @@ def _read_rest(stream: BinaryIO, kind: bytes, length: int, depth: int) -> Receiv
             return data if kind == b"$" else data[len(b"txt:") :]
         case b"%":
             return {_read_key(stream, depth): read_reply(stream, depth) for _ in range(length)}
+        case b"~":
+            return SetReply(read_reply(stream, depth) for _ in range(length))
         case _:
             return [read_reply(stream, depth) for _ in range(length)]
 

@@ -6,7 +6,7 @@ another reply. A shown string can be typed again: `"a\x00b"`.
 
 import re
 
-from quorate.cli.shell_replies import ReceivedReply
+from quorate.cli.shell_replies import ReceivedReply, SetReply
 from quorate.kv.replies import ErrorReply, SimpleString
 
 _ESCAPED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\b": r"\b", "\a": r"\a"}
@@ -82,6 +82,10 @@ def format_reply(reply: ReceivedReply) -> list[str]:
             return [_printable(text, _ESCAPED)]
         case ErrorReply():
             return [f"(error) {_printable(str(reply), _ESCAPED)}"]
+        case tuple():
+            return _format_pair(*reply)
+        case SetReply() if not reply:
+            return ["(empty set)"]
         case dict():
             return _number([_format_pair(*pair) for pair in reply.items()]) or ["(empty map)"]
         case _:

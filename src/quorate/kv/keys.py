@@ -186,6 +186,14 @@ def read(call: Call, *keys: bytes) -> Reply:
     return [call.keyspace.clock.index, [None if v is None else bytes(v) for v in values]]
 
 
+# `QUORATE.TYPE` is allowed by the rules for `TYPE`.
+@INTERNAL.command(
+    "TYPE key [key ...]", "readonly fast @keyspace", "The last index, and types.", keys="-"
+)
+def types(call: Call, *keys: bytes) -> Reply:
+    return [call.keyspace.clock.index, [_type(call, key) for key in keys]]
+
+
 @INTERNAL.command("LENGTHS key [key ...]", "readonly", "The total length of some strings.")
 def lengths(call: Call, *keys: bytes) -> Reply:
     values = [call.database.get(key) for key in keys]

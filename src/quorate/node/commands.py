@@ -132,6 +132,13 @@ QUORATE.add("QUORATE.SNAPSHOT", "admin noscript @quorate", "Lets this node take 
 QUORATE.add(
     "QUORATE.STATUS", "loading stale @admin @dangerous @quorate", "The state of this node as JSON."
 )
+QUORATE.add(
+    "QUORATE.TYPE key [key ...]",
+    "readonly",
+    "The types of keys, and an index for QUORATE.EXEC.",
+    level=COLLECTIONS_LEVEL,
+    keys="-",
+)
 
 COMMANDS: dict[bytes, Command] = dict(
     sorted(
@@ -274,12 +281,12 @@ class Parser:
                 return self._ask(words, state)
             case "quorate.exec":
                 return Write(*self._transaction(words, state))
-            case "quorate.read":
+            case "quorate.read" | "quorate.type":
                 self._check_sizes(command, words)
                 database = state.chosen_database(databases_at(self.level))
                 return Read(
                     Query(
-                        INTERNAL.commands[b"GET"],
+                        INTERNAL.commands[b"GET" if command.name == "quorate.read" else b"TYPE"],
                         words,
                         database,
                         self._max_reply_bytes,

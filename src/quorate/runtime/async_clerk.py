@@ -18,7 +18,7 @@ from quorate.clerk.addresses import parse_address
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.deadlines import deadline_after, seconds_until
 from quorate.clerk.errors import ClerkError
-from quorate.clerk.operations import Operation, ScanStep
+from quorate.clerk.operations import Operation
 from quorate.clerk.ready import Connect
 from quorate.clerk.requests import Ticket
 from quorate.clerk.settings import ClerkSettings
@@ -26,6 +26,8 @@ from quorate.clerk.urls import parse_urls
 from quorate.runtime.access import FilePath, access_to, tls_problem
 from quorate.runtime.clerk_stream import Stream, stream_to
 from quorate.runtime.connecting import connect
+from quorate.runtime.handles.modes import Async
+from quorate.runtime.handles.source import HandleSource
 from quorate.runtime.tcp import SentBytes, drop_unacknowledged, keep_alive
 from quorate.runtime.transactions import AsyncTransaction, run_async_transaction
 from quorate.wire.errors import ProtocolError
@@ -35,7 +37,7 @@ Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
 
 
-class AsyncClerk:
+class AsyncClerk(HandleSource[Async]):
     """An asyncio client of a cluster. Reads are linearizable; writes are executed at most once.
 
         async with AsyncClerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
@@ -176,16 +178,10 @@ class AsyncClerk:
         reads. A key that exists all the time comes exactly once. One that is created or deleted
         meanwhile comes once or not at all.
         """
-        return self._scan(operations.scan(prefix), timeout)
+        return self._mode(timeout).scan(operations.scan(prefix))
 
-    async def _scan(
-        self, step: Operation[ScanStep] | None, timeout: float | None
-    ) -> AsyncIterator[bytes]:
-        while step is not None:
-            found = await self._driver.execute(step, timeout)
-            for key in found.keys:
-                yield key
-            step = found.following
+    def _mode(self, timeout: float | None) -> Async:
+        return Async(lambda operation: self._driver.execute(operation, timeout))
 
     async def transaction(
         self,
@@ -200,6 +196,9 @@ class AsyncClerk:
         effect at one instant, if no key that it has read was changed meanwhile. Otherwise it runs
         again from the start, until the timeout. So it should do nothing else that must not happen
         twice.
+
+        `t` also has `list`, `hash` and the other collections. If a write to one fails because of
+        what it holds, the other writes stand: `PartlyExecutedError`.
 
         If `change` raises an exception, nothing is written.
         """

@@ -21,7 +21,7 @@ from quorate.clerk.addresses import Address, parse_address
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.deadlines import deadline_after, seconds_until
 from quorate.clerk.errors import ClerkError, NotExecutedError
-from quorate.clerk.operations import Operation, ScanStep
+from quorate.clerk.operations import Operation
 from quorate.clerk.ready import CallOutcome, ClerkReady, Connect
 from quorate.clerk.requests import Ticket
 from quorate.clerk.settings import ClerkSettings
@@ -29,6 +29,8 @@ from quorate.clerk.urls import parse_urls
 from quorate.runtime.access import Access, FilePath, access_to, tls_problem
 from quorate.runtime.clerk_stream import Stream, stream_to
 from quorate.runtime.connecting import connect_blocking
+from quorate.runtime.handles.modes import Blocking
+from quorate.runtime.handles.source import HandleSource
 from quorate.runtime.tcp import SentBytes, drop_unacknowledged, keep_alive
 from quorate.runtime.transactions import Transaction, run_transaction
 from quorate.wire.errors import ProtocolError
@@ -40,7 +42,7 @@ OperationResult = TypeVar("OperationResult")
 _RECEIVE_BYTES = 64 * 1024
 
 
-class Clerk:
+class Clerk(HandleSource[Blocking]):
     """A blocking client of a cluster. Reads are linearizable; writes are executed at most once.
 
         with Clerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
@@ -168,13 +170,10 @@ class Clerk:
         reads. A key that exists all the time comes exactly once. One that is created or deleted
         meanwhile comes once or not at all.
         """
-        return self._scan(operations.scan(prefix), timeout)
+        return self._mode(timeout).scan(operations.scan(prefix))
 
-    def _scan(self, step: Operation[ScanStep] | None, timeout: float | None) -> Iterator[bytes]:
-        while step is not None:
-            found = self._driver.execute(step, timeout)
-            yield from found.keys
-            step = found.following
+    def _mode(self, timeout: float | None) -> Blocking:
+        return Blocking(lambda operation: self._driver.execute(operation, timeout))
 
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
@@ -185,6 +184,9 @@ class Clerk:
         Nothing is written before it returns. Then all writes take effect at one instant, if no key
         that it has read was changed meanwhile. Otherwise it runs again from the start, until the
         timeout. So it should do nothing else that must not happen twice.
+
+        `t` also has `list`, `hash` and the other collections. If a write to one fails because of
+        what it holds, the other writes stand: `PartlyExecutedError`.
 
         If `change` raises an exception, nothing is written.
         """

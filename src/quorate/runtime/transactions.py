@@ -5,32 +5,22 @@ What that means is decided in `quorate.clerk.transactions`.
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from quorate.clerk.arguments import encode
 from quorate.clerk.errors import ClerkError
-from quorate.clerk.operations import Operation
-from quorate.clerk.transactions import TransactionRun, read
+from quorate.clerk.transactions import TransactionRun, read, read_types
+from quorate.runtime.handles.modes import AsyncExecute, Execute, InAsyncTransaction, InTransaction
+from quorate.runtime.handles.source import HandleSource
 
 Result = TypeVar("Result")
 
 
-class Execute(Protocol):
-    """Executes an operation through a `Clerk`, within the time of the transaction."""
-
-    def __call__(self, operation: Operation[Result], /) -> Result: ...
-
-
-class AsyncExecute(Protocol):
-    """Executes an operation through an `AsyncClerk`, within the time of the transaction."""
-
-    def __call__(self, operation: Operation[Result], /) -> Awaitable[Result]: ...
-
-
-class Transaction:
+class Transaction(HandleSource[InTransaction]):
     """What the function given to `Clerk.transaction` reads and writes with.
 
-    A read sees the writes that the function has made before it.
+    A read of a string sees the writes that the function has made before it. A collection is read
+    before it is written.
     """
 
     def __init__(self, run: TransactionRun, execute: Execute) -> None:
@@ -56,11 +46,16 @@ class Transaction:
         """Deletes `key` at the end, if it exists then."""
         self._run.delete(key)
 
+    def _mode(self, timeout: float | None) -> InTransaction:
+        _check_no_timeout(timeout)
+        return InTransaction(self._run, self._execute)
 
-class AsyncTransaction:
+
+class AsyncTransaction(HandleSource[InAsyncTransaction]):
     """What the function given to `AsyncClerk.transaction` reads and writes with.
 
-    A read sees the writes that the function has made before it.
+    A read of a string sees the writes that the function has made before it. A collection is read
+    before it is written.
     """
 
     def __init__(self, run: TransactionRun, execute: AsyncExecute) -> None:
@@ -86,6 +81,15 @@ class AsyncTransaction:
         """Deletes `key` at the end, if it exists then."""
         self._run.delete(key)
 
+    def _mode(self, timeout: float | None) -> InAsyncTransaction:
+        _check_no_timeout(timeout)
+        return InAsyncTransaction(self._run, self._execute)
+
+
+def _check_no_timeout(timeout: float | None) -> None:
+    if timeout is not None:
+        raise TypeError("a transaction has one timeout: give it to `transaction`")
+
 
 def run_transaction(change: Callable[[Transaction], Result], execute: Execute) -> Result:
     """Runs `change` until its result or its exception counts."""
@@ -102,6 +106,8 @@ def run_transaction(change: Callable[[Transaction], Result], execute: Execute) -
             if check is None or execute(check):
                 raise
         else:
+            if keys := run.unchecked_keys:
+                run.check_types(execute(read_types(keys)))
             commit = run.commit()
             if commit is None or execute(commit):
                 return result
@@ -128,6 +134,8 @@ async def run_async_transaction(
             if check is None or await execute(check):
                 raise
         else:
+            if keys := run.unchecked_keys:
+                run.check_types(await execute(read_types(keys)))
             commit = run.commit()
             if commit is None or await execute(commit):
                 return result

@@ -20,7 +20,7 @@ from quorate.wire.resp_patterns import read_number
 ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"
 """Simple and bulk strings are both bytes; null is None; an array is a list."""
 
-_MAX_DEPTH = 8  # of arrays within arrays; no reply of Quorate has more than two
+_MAX_DEPTH = 8  # of arrays within arrays; no reply to a Clerk has more than three
 _MAX_LINE_BYTES = 8 * 1024  # of a simple string or an error
 _INCOMPLETE = object()
 
@@ -31,10 +31,11 @@ class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a server may answer. Exceeding a limit is a protocol error.
 
     Attributes:
-        max_reply_bytes: of one reply with its framing.
+        max_reply_bytes: of one reply with its framing. Servers limit only the members in it, and a
+            million members add up to about 50 MiB of framing and scores.
     """
 
-    max_reply_bytes: int = LARGEST_REQUEST_BYTES
+    max_reply_bytes: int = 2 * LARGEST_REQUEST_BYTES
 
 
 def encode_command(*arguments: bytes | str | int) -> bytes:

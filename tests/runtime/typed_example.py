@@ -1,0 +1,47 @@
+"""What mypy has to see in the calls on collections. An ignored error has to be reported."""
+
+from collections.abc import AsyncIterator, Iterator
+from typing import assert_type
+
+from quorate import (
+    AsyncClerk,
+    AsyncTransaction,
+    Blocking,
+    Clerk,
+    ListHandle,
+    Nearby,
+    Pending,
+    Scored,
+    Transaction,
+)
+
+
+def blocking(clerk: Clerk, scores: dict[str, int]) -> None:
+    jobs = assert_type(clerk.list("k"), ListHandle[Blocking])
+    assert_type(jobs.pop_front(), bytes | None)
+    assert_type(clerk.hash("k").get_all(), dict[bytes, bytes])
+    assert_type(clerk.hash("k").update({"a": "b"}), int)
+    assert_type(clerk.sorted_set("k").update(scores, only_if="higher"), int)
+    assert_type(clerk.sorted_set("k").scan(), Iterator[Scored])
+    assert_type(clerk.places("k").near_member("a", radius_m=5), list[Nearby])
+    jobs.push_back(1)  # type: ignore[arg-type]
+    jobs.slice(end=1)  # type: ignore[call-arg]
+
+
+async def concurrent(clerk: AsyncClerk) -> None:
+    assert_type(await clerk.sorted_set("k").pop_lowest(), Scored | None)
+    assert_type(await clerk.set("k").members(), set[bytes])
+    assert_type(clerk.hash("k").scan(), AsyncIterator[tuple[bytes, bytes]])
+    clerk.distinct("k").add("a")  # type: ignore[unused-coroutine]
+
+
+def change(t: Transaction) -> None:
+    assert_type(t.list("k").slice(), list[bytes])
+    assert_type(t.set("k").scan(), Iterator[bytes])
+    assert_type(t.list("k").pop_back(), Pending[bytes | None])
+
+
+async def async_change(t: AsyncTransaction) -> None:
+    assert_type(await t.sorted_set("k").score("a"), float | None)
+    assert_type(t.set("k").scan(), AsyncIterator[bytes])
+    assert_type(t.hash("k").increment("a"), Pending[int])
