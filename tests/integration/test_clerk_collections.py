@@ -12,6 +12,7 @@ from quorate import (
     Clerk,
     ClerkSettings,
     CommandError,
+    NoPermissionError,
     OutOfMemoryError,
     PartlyExecutedError,
 )
@@ -214,6 +215,16 @@ def test_writes_keep_their_order_and_results(clerk, key, other):
     clerk.put(key, "old")
     assert clerk.transaction(change).result == b"a"
     assert (clerk.get(key), clerk.list(other).slice()) == (b"new", [b"a"])
+
+
+def test_transaction_needs_only_type_and_its_commands(shared_cluster, key, other):
+    with shared_cluster.connect(shared_cluster.leader()) as operator:
+        rules = ("on", ">secret", "+type", "+llen", f"%R~{key}")
+        assert operator.call("ACL", "SETUSER", "reader", *rules) == b"OK"
+    with Clerk(shared_cluster.servers, username="reader", password="secret") as clerk:
+        assert clerk.transaction(lambda t: t.list(key).length()) == 0
+        with pytest.raises(NoPermissionError):
+            clerk.transaction(lambda t: t.list(other).length())
 
 
 def test_wrong_type_writes_nothing(clerk, key, other):

@@ -44,7 +44,7 @@ _SECOND_US = 1_000_000
 _ABOUT_USERS = frozenset({"acl", "auth", "hello"})
 _OF_REPLICATED_STATE = _ABOUT_USERS | {"config"}
 _OF_THE_CLUSTER = frozenset(
-    {"exec", "once", "quorate.exec", "quorate.read", "quorate.session", "watch"}
+    {"exec", "once", "quorate.exec", "quorate.read", "quorate.session", "quorate.type", "watch"}
 )
 
 

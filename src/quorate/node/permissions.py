@@ -11,7 +11,15 @@ from quorate.node.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
 from quorate.node.requests import printable
 
 WITHOUT_RULES = frozenset(
-    {"once", "quorate.exec", "quorate.leader", "quorate.read", "quorate.servers", "quorate.session"}
+    {
+        "once",
+        "quorate.exec",
+        "quorate.leader",
+        "quorate.read",
+        "quorate.servers",
+        "quorate.session",
+        "quorate.type",
+    }
 )
 """What a Clerk needs. Every user may send these, and they are checked by what they contain."""
 
@@ -40,6 +48,8 @@ def check_call(user: User, command: Command, words: Arguments, parser: Parser) -
         transactions.check(parser.transaction(words, None, user.id), user)
     elif command.name == "quorate.read":
         user.check(INTERNAL.commands[b"GET"], words)
+    elif command.name == "quorate.type":
+        user.check(INTERNAL.commands[b"TYPE"], words)
     elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
         user.check(command, words)
     if command.name == "quorate.ask":  # the other member may be behind
