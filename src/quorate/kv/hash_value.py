@@ -26,7 +26,7 @@ class Hash(Keyed[bytes]):
     """
 
     type_name: ClassVar[str] = "hash"
-    member_bytes: ClassVar[int] = 120
+    member_bytes: ClassVar[int] = 145
 
     def __init__(self) -> None:
         super().__init__()

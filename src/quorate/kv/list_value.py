@@ -26,7 +26,7 @@ class List(Collection):
     """Elements by position, from 0. To reach one costs by its distance from the nearer end."""
 
     type_name: ClassVar[str] = "list"
-    member_bytes: ClassVar[int] = 50
+    member_bytes: ClassVar[int] = 56
     tag: ClassVar[int] = 1
 
     def __init__(self) -> None:

@@ -22,7 +22,7 @@ class Set(Keyed[bool]):
     """Each member has the value True."""
 
     type_name: ClassVar[str] = "set"
-    member_bytes: ClassVar[int] = 80
+    member_bytes: ClassVar[int] = 98
     tag: ClassVar[int] = 2
 
     def add(self, member: bytes) -> None:

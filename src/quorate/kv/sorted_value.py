@@ -50,7 +50,7 @@ class SortedSet(Keyed[float]):
     """Scores by member; none is NaN or -0. A *rank* is a position in the order, from 0."""
 
     type_name: ClassVar[str] = "zset"
-    member_bytes: ClassVar[int] = 165
+    member_bytes: ClassVar[int] = 190
     tag: ClassVar[int] = 3
 
     def __init__(self) -> None:
