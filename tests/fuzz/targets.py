@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
-from tests.fuzz import disk_targets, node_targets, user_targets, wire_targets
+from tests.fuzz import command_targets, disk_targets, node_targets, user_targets, wire_targets
 from tests.fuzz.wire_targets import MINE, THEIRS
 from tests.node.cluster import Cluster
 
@@ -105,6 +105,7 @@ TARGETS = {
     "client": Target(node_targets.client, REQUESTS),
     "forwarded": Target(node_targets.forwarded),
     "peer": Target(node_targets.peer),
+    "commands": Target(command_targets.commands),
     "rules": Target(user_targets.rules, user_targets.RULES),
     "logins": Target(user_targets.logins, user_targets.LOGINS),
     "user_changes": Target(user_targets.user_changes),

@@ -14,7 +14,14 @@ from hypothesis import strategies as st
 from tests.fuzz.choices import Choices
 from tests.fuzz.targets import TARGETS, Target
 
-EXAMPLES = {"client": 60, "forwarded": 40, "peer": 30, "cluster_file": 60, "config_file": 60}
+EXAMPLES = {
+    "client": 60,
+    "commands": 20,
+    "forwarded": 40,
+    "peer": 30,
+    "cluster_file": 60,
+    "config_file": 60,
+}
 """Examples for slow targets, if Hypothesis tries 100 by default."""
 OF_THE_OTHERS = 100
 

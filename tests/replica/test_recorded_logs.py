@@ -34,12 +34,12 @@ def restarted(state):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("settings", SETTINGS)
-@pytest.mark.parametrize("level", [1, 2, 3, 4])
+@pytest.mark.parametrize("level", [1, 2, 3, 4, 5])
 def test_log_gives_the_same_digests(level, settings, restarts):
     state = new_state(*SETTINGS[settings])
     for step in load(level, settings):
         (entry,) = decode_record(step.record).entries
-        assert apply(state, entry) == (step.results, step.digest), step.title
+        assert apply(state, entry) == (step.results, step.digest, step.spent), step.title
         if restarts:
             state = restarted(state)
 
@@ -48,4 +48,5 @@ def test_log_has_every_write():
     called = {
         line.partition(" ")[0].encode() for line in (level2.CALLS + level3.CALLS).splitlines()
     }
+    called |= {step.title.encode() for step in load(5, "default")}
     assert called >= {name for name, command in COMMANDS.items() if command.is_write}

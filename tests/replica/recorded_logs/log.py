@@ -10,6 +10,7 @@ import msgspec
 
 from quorate.codec.batch import OpenSession, Submission, encode_batch, encode_results
 from quorate.codec.log import WriteRecord, encode_record
+from quorate.kv.query import read
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.sessions import SessionLimits
 
@@ -41,18 +42,21 @@ class Step(msgspec.Struct, frozen=True):
         record: the entry as it stands in the log on the disk.
         results: of its operations, encoded.
         digest: the beginning of the state's digest after it.
+        spent: the work on collections of its last command, which decides what is refused.
     """
 
     title: str
     record: bytes
     results: bytes
     digest: bytes
+    spent: int = 0
 
 
 def apply(state, entry):
-    """Applies an entry; returns its encoded results and the digest after it."""
+    """Applies an entry; returns its encoded results, the digest after it, and the work spent."""
+    state.query(read(b"DBSIZE"))  # the count of steps begins anew
     results = encode_results(state.apply(entry))
-    return results, state.digest()[:_DIGEST_BYTES]
+    return results, state.digest()[:_DIGEST_BYTES], state.machine.last_steps
 
 
 def path_of(level, settings):
