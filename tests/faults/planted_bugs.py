@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 from tests.faults import (
+    collection_plants,
     level_plants,
     membership_plants,
     raft_plants,
@@ -89,6 +90,10 @@ def simulate_upgrade(seed):
 
 def simulate_users(seed):
     World(RunOptions(seed=seed, seconds=6, tempo=3, users=True)).run()
+
+
+def simulate_collections(seed):
+    World(RunOptions(seed=seed, seconds=6, tempo=3, collections=True)).run()
 
 
 def simulate_swarm(seed):
@@ -215,6 +220,16 @@ USERS = {
     user_plants.login_without_read_index: "was forbidden from",
     user_plants.refusal_without_read_index: "was allowed from",
     user_plants.snapshot_lacks_users: f"was (allowed|forbidden) from|{STATE}",
+}
+
+COLLECTIONS = {
+    collection_plants.spop_by_own_chance: STATE,
+    collection_plants.snapshot_sees_later_members: STATE,
+    collection_plants.snapshot_lacks_deadlines_of_fields: STATE,
+    collection_plants.size_differs_after_restore: STATE,
+    collection_plants.pop_leaves_an_element: "popped twice",
+    collection_plants.pop_drops_another_element: "members are lost",
+    collection_plants.push_at_the_wrong_end: "was overtaken",
 }
 
 UPGRADE = {
@@ -349,6 +364,7 @@ def _bugs():
         ("churn", simulate_churn, CHURN),
         ("upgrade", simulate_upgrade, UPGRADE),
         ("users", simulate_users, USERS),
+        ("collections", simulate_collections, COLLECTIONS),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("cores", simulate_cores, CORES),
     ):

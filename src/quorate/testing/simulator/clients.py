@@ -314,7 +314,7 @@ class PlainClient:
                 self._history.acknowledged(call, length, now)
             case Append(), ErrorReply(code="UNKNOWN"):
                 self._history.unknown(call, now)
-            case Append(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER"):
+            case Append(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER" | "OOM"):
                 self._history.not_executed(call, now)
             case Read(), bytes(value):
                 self._history.answered(call, value, now)

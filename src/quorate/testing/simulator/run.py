@@ -18,6 +18,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         upgrade: servers learn a later level one after the other, and keys expire. All servers may
             be down for a while, and wall clocks lie; no other clock is faulty.
         users: users, their passwords and their rules change while their clients work.
+        collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
         without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
@@ -29,6 +30,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     churn: bool = False
     upgrade: bool = False
     users: bool = False
+    collections: bool = False
     tempo: int = 1
     without: tuple[str, ...] = ()
 
@@ -62,6 +64,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words.append("--churn" if self.churn else "--no-churn")
         words.append("--upgrade" if self.upgrade else "--no-upgrade")
         words += ["--users"] * self.users
+        words += ["--collections"] * self.collections
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)
@@ -78,6 +81,7 @@ def draw_options(
     churn: bool | None = None,
     upgrade: bool | None = None,
     users: bool = False,
+    collections: bool = False,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
@@ -90,6 +94,7 @@ def draw_options(
         churn=drawn_churn if churn is None else churn,
         upgrade=rng.random() < _UPGRADES if upgrade is None else upgrade,
         users=users,
+        collections=collections,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,
     )

@@ -27,10 +27,12 @@ from quorate.testing.simulator.clients import (
     LARGEST_VALUE_BYTES,
     ClerkClient,
     Client,
+    Dial,
     LargeValuesClient,
     PlainClient,
 )
 from quorate.testing.simulator.clock import Clock
+from quorate.testing.simulator.collection_scripts import CollectionScripts
 from quorate.testing.simulator.dates import Dates
 from quorate.testing.simulator.draws import (
     CLOCK_RATES,
@@ -51,7 +53,7 @@ from quorate.testing.simulator.operator import Operator
 from quorate.testing.simulator.recorder import Recorder
 from quorate.testing.simulator.run import Report, RunOptions
 from quorate.testing.simulator.scheduler import Scheduler, Trace
-from quorate.testing.simulator.scripted_client import ScriptedClient
+from quorate.testing.simulator.scripted_client import Script, ScriptedClient
 from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.settings import ClientSettings
 from quorate.testing.simulator.snapshot_jobs import AppliedState
@@ -84,6 +86,7 @@ _TRANSACTION_PAUSE_US = 60_000
 _CROWDS = (0.0, 0.0, 0.3)
 """The share of rounds in which thousands of keys expire at once, by frequency."""
 _VISITORS = 4
+_COLLECTORS = 3
 _OPERATOR = "operator"
 
 
@@ -118,6 +121,7 @@ class World:
         self._dial = self._logins.dial if options.users else self._connect
         self._clients = self._build_clients()
         self._users = self._build_users()
+        self._collections = self._build_collections()
         self._operator = self._build_operator()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
@@ -286,15 +290,29 @@ class World:
         rng = random.Random(f"users of {self._options.seed}")
         users = UserScripts(self._logins, self._scheduler, rng)
         visitors = {f"visitor-{number}": users.visit for number in range(_VISITORS)}
-        for name, script in [("administrator", users.administer), *visitors.items()]:
-            self._clients[name] = ScriptedClient(
-                script,
-                servers=[_address(node) for node in self._servers],
-                dial=self._connect,
-                scheduler=self._scheduler,
-                rng=rng,
-            )
+        self._add_scripts({"administrator": users.administer, **visitors}, self._connect, rng)
         return users
+
+    def _build_collections(self) -> CollectionScripts | None:
+        options = self._options
+        if not options.collections:
+            return None
+        rng = random.Random(f"collections of {options.seed}")
+        scripts = CollectionScripts(
+            self._scheduler, rng, may_fill_memory=not (options.users or options.upgrade)
+        )
+        workers = {f"collections-{number}": scripts.work for number in range(_COLLECTORS)}
+        self._add_scripts({"maxmemory": scripts.limit_memory, **workers}, self._dial, rng)
+        return scripts
+
+    def _add_scripts(
+        self, scripts: dict[str, Callable[[str], Script]], dial: Dial, rng: random.Random
+    ) -> None:
+        servers = [_address(node) for node in self._servers]
+        for name, script in scripts.items():
+            self._clients[name] = ScriptedClient(
+                script, servers=servers, dial=dial, scheduler=self._scheduler, rng=rng
+            )
 
     def _can_spare(self, server: SimulatedServer) -> bool:
         """Whether the cluster can do without the data of a server."""
@@ -484,6 +502,9 @@ class World:
             keys += self._users.memory_in_keys
             values = [self._value(key.encode()) for key in GUARDED_KEYS]
             self._users.history.check_values(b"".join(values))
+        if self._collections is not None:
+            self._collections.check(self.nodes[self._members()[0].id].state.query)
+            keys += self._collections.memory_in_keys
         for server in self._members():
             assert server.node is not None
             state = server.node.state
@@ -525,6 +546,9 @@ class World:
         if self._users is not None:
             counts = self._users.history.counts
             happened.update({f"users: {name}": count for name, count in counts.items()})
+        if self._collections is not None:
+            counts = self._collections.counts
+            happened.update({f"collections: {name}": count for name, count in counts.items()})
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._servers.values()
         )
@@ -558,7 +582,10 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
-    names = r"(clerk|plain|reader|transactions|visitor)-\d|administrator|large-values|expiring"
+    names = (
+        r"(clerk|collections|plain|reader|transactions|visitor)-\d"
+        "|administrator|large-values|expiring|maxmemory"
+    )
     return re.fullmatch(names, name) is not None
 
 

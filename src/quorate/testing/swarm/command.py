@@ -41,6 +41,7 @@ _MAX_SHRUNK = 3
     help="Whether servers learn a later level, and keys expire.  [default: drawn from the seed]",
 )
 @click.option("--users", is_flag=True, help="Users change while their clients work.")
+@click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option(
     "--tempo",
     type=WholeNumber(min=1),
@@ -58,7 +59,7 @@ _MAX_SHRUNK = 3
     help="Write a page that shows the run in a browser; of several, the first that fails.",
 )
 @click.pass_context
-def swarm(
+def swarm(  # noqa: PLR0913 - one for each option
     ctx: click.Context,
     *,
     seeds: int,
@@ -67,6 +68,7 @@ def swarm(
     churn: bool | None,
     upgrade: bool | None,
     users: bool,
+    collections: bool,
     tempo: int | None,
     without: tuple[str, ...],
     page: Path | None,
@@ -85,6 +87,7 @@ def swarm(
             churn=churn,
             upgrade=upgrade,
             users=users,
+            collections=collections,
             tempo=tempo,
             without=without,
         )
