@@ -124,7 +124,8 @@ class CollectionScripts:
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
         if isinstance(reply, ErrorReply):
-            call.is_refused = reply.code in _REFUSALS or "level" in reply.text
+            is_too_early = reply.text.startswith("unknown command") or "level" in reply.text
+            call.is_refused = reply.code in _REFUSALS or is_too_early
             assert call.is_refused or reply.code in {"UNKNOWN", "EXECUTED"}, f"{key.name}: {reply}"
             self.counts["OOM"] += reply.code == "OOM"
             return
