@@ -12,7 +12,7 @@ import msgspec
 
 from quorate.kv.collection import Parts
 from quorate.kv.keyed import Keyed
-from quorate.kv.sorted_value import SortedSet
+from quorate.kv.sorted_value import SortedSet, score_of
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
@@ -64,7 +64,7 @@ class Hash(Keyed[bytes]):
     def next_deadline_ms(self) -> int:
         """When its first field expires; 0 if none does."""
         deadlines = self.deadlines
-        return int(deadlines.score(deadlines.between(0, 1)[0])) if deadlines is not None else 0
+        return int(score_of(deadlines.entries(0, 1)[0])) if deadlines is not None else 0
 
     def free_expired(self, now_ms: int, count: int) -> int:
         """Removes up to `count` fields that have expired; returns how many."""

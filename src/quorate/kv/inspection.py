@@ -46,6 +46,13 @@ _MEMORY_HELP = {
 }
 
 
+def inspected_members(value: Value | None) -> int:
+    """Returns how many members `OBJECT ENCODING` looks at; 0 if the size decides alone."""
+    if not isinstance(value, Keyed) or len(value) > _MAX_LISTPACK:
+        return 0
+    return len(value) if value.content_bytes <= 2 * _MAX_LISTPACK_VALUE * len(value) else 0
+
+
 def _encoding(value: Value) -> bytes:
     if isinstance(value, String):
         if len(value) <= 20 and is_integer(bytes(value)):
@@ -56,7 +63,7 @@ def _encoding(value: Value) -> bytes:
         return b"listpack" if is_small else b"quicklist"
     assert isinstance(value, Keyed)
     large = b"skiplist" if isinstance(value, SortedSet) else b"hashtable"
-    if len(value) > _MAX_LISTPACK:
+    if not inspected_members(value):
         return large
     words = value.names()
     if isinstance(value, Set) and all(map(is_integer, words)):

@@ -9,7 +9,7 @@ from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.common_bytes import lcs_work
 from quorate.kv.definition import Command, Family
 from quorate.kv.errors import CommandError
-from quorate.kv.inspection import MAX_SAMPLES
+from quorate.kv.inspection import MAX_SAMPLES, inspected_members
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import Call, Keyspace
 from quorate.kv.replies import OK, ErrorReply, Reply, Shaped, SimpleString
@@ -23,6 +23,7 @@ MAX_WORK = 16 * 1024 * 1024
 """Commands that look at more bytes together fail, for all nodes wait meanwhile."""
 _WORK_PER_KEY = 400
 """To look at a key takes `KEYS` and `SCAN` as long as this number of bytes of a string."""
+_WORK_PER_MEMBER = 100
 _SCANNED_KEYS = 1_000
 _COPIED_PER_WORK = 4
 """Bytes are copied faster than bits are counted."""
@@ -148,6 +149,8 @@ def _work(call: Call, command: Command, words: list[bytes]) -> int:
             return lcs_work(_length(call, words[1]), _length(call, words[2]))
         case b"MEMORY":
             return _WORK_PER_KEY * MAX_SAMPLES if len(words) > 3 else 0  # with SAMPLES
+        case b"OBJECT" if call.level >= COLLECTIONS_LEVEL and len(words) == 3:
+            return _WORK_PER_MEMBER * inspected_members(call.database.get(words[2]))
         case b"SCAN" | b"RANDOMKEY":
             return _WORK_PER_KEY * _SCANNED_KEYS
         case _:
