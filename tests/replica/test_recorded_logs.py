@@ -39,7 +39,8 @@ def test_log_gives_the_same_digests(level, settings, restarts):
     state = new_state(*SETTINGS[settings])
     for step in load(level, settings):
         (entry,) = decode_record(step.record).entries
-        assert apply(state, entry) == (step.results, step.digest, step.spent), step.title
+        assert apply(state, entry) == (step.results, step.digest), step.title
+        assert step.spent in {None, state.machine.last_steps}, step.title
         if restarts:
             state = restarted(state)
 

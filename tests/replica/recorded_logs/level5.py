@@ -41,6 +41,7 @@ def call_every_command(log, choices):
         named = {word for words in calls for word in words}
         filling = [[b"FLUSHALL"], *(words for words in first_calls() if words[1] in named)]
         log.execute(command.name.upper(), transaction(filling + calls))
+        log.note_spent()
     log.execute("FLUSHALL", request("FLUSHALL"))
 
 

@@ -10,7 +10,6 @@ import msgspec
 
 from quorate.codec.batch import OpenSession, Submission, encode_batch, encode_results
 from quorate.codec.log import WriteRecord, encode_record
-from quorate.kv.query import read
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.sessions import SessionLimits
 
@@ -42,21 +41,20 @@ class Step(msgspec.Struct, frozen=True):
         record: the entry as it stands in the log on the disk.
         results: of its operations, encoded.
         digest: the beginning of the state's digest after it.
-        spent: the work on collections of its last command, which decides what is refused.
+        spent: the work on collections of its transaction (`Call.spend`), if that is recorded.
     """
 
     title: str
     record: bytes
     results: bytes
     digest: bytes
-    spent: int = 0
+    spent: int | None = None
 
 
 def apply(state, entry):
-    """Applies an entry; returns its encoded results, the digest after it, and the work spent."""
-    state.query(read(b"DBSIZE"))  # the count of steps begins anew
+    """Applies an entry; returns its encoded results and the digest after it."""
     results = encode_results(state.apply(entry))
-    return results, state.digest()[:_DIGEST_BYTES], state.machine.last_steps
+    return results, state.digest()[:_DIGEST_BYTES]
 
 
 def path_of(level, settings):
@@ -96,6 +94,11 @@ class Recorder:
         record = encode_record(WriteRecord(self.term, None, (entry,)))
         self.steps.append(Step(title, record, *apply(self._state, entry)))
         return entry.index
+
+    def note_spent(self):
+        """Records the work of the transaction in the last entry."""
+        spent = self._state.machine.last_steps
+        self.steps[-1] = msgspec.structs.replace(self.steps[-1], spent=spent)
 
     def operate(self, title, *operations):
         """Appends an entry with these operations; returns its index."""

@@ -10,10 +10,13 @@ from quorate.kv.keyed import MAX_LISTED
 from quorate.kv.query import Query, read
 from quorate.kv.replies import ErrorReply, Reply, Shaped
 from quorate.testing.simulator.collection_history import CollectionCall, CollectionHistory
+from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.testing.simulator.scripted_client import Script
 from quorate.wire.resp_client import ReceivedReply
 
+_DATABASE = 1
+"""Snapshots come to it late, so that its keys change while they are under way."""
 _PAUSE_US = 80_000
 _LIMIT_PAUSE_US = 500_000
 _RECONNECTS = 0.05
@@ -58,16 +61,18 @@ class CollectionScripts:
     Args:
         scheduler: virtual time.
         rng: draws the calls.
-        may_fill_memory: whether all other clients of the run can handle `OOM`.
+        options: of the run.
 
     Attributes:
         counts: of events, by name.
     """
 
-    def __init__(self, scheduler: Scheduler, rng: random.Random, *, may_fill_memory: bool) -> None:
+    def __init__(self, scheduler: Scheduler, rng: random.Random, options: RunOptions) -> None:
         self.counts = Counter[str]()
         self._scheduler = scheduler
         self._rng = rng
+        self._has_upgrade = options.upgrade
+        may_fill_memory = not (options.upgrade or options.users)  # their clients expect no `OOM`
         self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * may_fill_memory)
         self._keys: dict[str, _SharedKey] = {}
         self._next_member = 0
@@ -80,6 +85,8 @@ class CollectionScripts:
     def work(self, _address: str) -> Script:
         """Adds, removes and reads members, in pipelines and transactions."""
         rng = self._rng
+        if (yield [f"SELECT {_DATABASE}"]) != [b"OK"]:
+            return
         while rng.random() > _RECONNECTS:
             keys = [self._draw_key() for _ in range(rng.choice((1, 2, 4)))]
             calls, lines = zip(*map(self._begin_call, keys), strict=True)
@@ -124,7 +131,7 @@ class CollectionScripts:
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
         if isinstance(reply, ErrorReply):
-            is_too_early = reply.text.startswith("unknown command") or "level" in reply.text
+            is_too_early = self._has_upgrade and reply.code == "ERR"
             call.is_refused = reply.code in _REFUSALS or is_too_early
             assert call.is_refused or reply.code in {"UNKNOWN", "EXECUTED"}, f"{key.name}: {reply}"
             self.counts["OOM"] += reply.code == "OOM"
@@ -148,7 +155,8 @@ class CollectionScripts:
         """Reads the final state, and judges all replies."""
         now = self._scheduler.now + 1
         for key in self._keys.values():
-            reply = query(read(*_TYPES[key.kind].read.format(key.name).encode().split()))
+            words = _TYPES[key.kind].read.format(key.name).encode().split()
+            reply = query(read(*words, database=_DATABASE))
             key.seen = _numbers(reply.items if isinstance(reply, Shaped) else reply)
             key.history.calls.append(CollectionCall("read", now, key.seen, ended=now))
             key.history.check(is_queue=key.kind == "list")

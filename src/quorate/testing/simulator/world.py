@@ -298,9 +298,7 @@ class World:
         if not options.collections:
             return None
         rng = random.Random(f"collections of {options.seed}")
-        scripts = CollectionScripts(
-            self._scheduler, rng, may_fill_memory=not (options.users or options.upgrade)
-        )
+        scripts = CollectionScripts(self._scheduler, rng, options)
         workers = {f"collections-{number}": scripts.work for number in range(_COLLECTORS)}
         self._add_scripts({"maxmemory": scripts.limit_memory, **workers}, self._dial, rng)
         return scripts
