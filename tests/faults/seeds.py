@@ -9,6 +9,7 @@ SEEDS = {
     "simulation/overwritten_write_acknowledged": 15,
     "simulation/old_write_covers_new_entries": 8,
     "simulation/half_is_a_majority": 5,
+    "collections/snapshot_sees_later_members": 14,
     "simulation/all_servers_needed": 5,
     "simulation/commit_index_beyond_new_entries": 4,
     "simulation/late_request_truncates_log": 23,
