@@ -87,7 +87,7 @@ def test_kill_clients(cluster, client):
             [b"databases", b"16", b"maxmemory-policy", b"noeviction"],
         ),
         ("CONFIG SET maxmemory 0 appendonly YES", b"OK"),
-        ("CONFIG SET maxmemory 100mb", "option of `quorate serve`"),
+        ("CONFIG SET maxclients 5", "option of `quorate serve`"),
         ("CONFIG SET none 1", "Unknown option"),
         ("CONFIG SET save", "wrong number of arguments for 'config|set'"),
         ("CONFIG REWRITE", "without a config file"),

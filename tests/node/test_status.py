@@ -219,6 +219,7 @@ def test_info_matches_status(cluster, words):
             "used_memory": "0",
             "used_memory_human": "0.00M",
             "used_memory_rss": "0",
+            "used_memory_dataset": "244",
             "maxmemory": "0",
             "maxmemory_policy": "noeviction",
         },

@@ -178,7 +178,7 @@ def test_each_key_of_each_command_needs_the_same_rights(admin, shared):
         for name in shared
         for call in calls_of(admin.redis, name)
         for position, word in enumerate(call)
-        if word.startswith("key-")
+        if word.startswith("key-") and (name, len(call)) != ("pfmerge", 2)  # Redis misses that key
         for user in ("none", "reader", "writer", "full")
         for words in [(user, *call[:position], "tested", *call[position + 1 :])]
     }

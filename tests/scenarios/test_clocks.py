@@ -70,6 +70,12 @@ def test_no_module_reads_the_wall_clock():
         # For the lines of a log, and for the time at which a torture began.
         *{("cli/serve.py", "gmtime"), ("testing/torture/command.py", "from datetime")},
         *{("runtime/background_output.py", what) for what in ("time", "from datetime")},
+        # For the dates of certificates.
+        *{
+            (f"runtime/{name}.py", "from datetime")
+            for name in ("authority", "node_tls", "tls_contexts")
+        },
+        ("cli/expiry.py", "from datetime"),
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),

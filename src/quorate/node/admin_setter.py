@@ -41,6 +41,8 @@ class AdminSetter:
             connection.is_gone = True
             self._pending.add(connection, Write(encode_request(change)), size=0, now=now)
             self._slot = connection.last_slot
-            what = "and all permissions (--reset-admin)" if change.resets else "if it has none"
-            return [f"this node gives the user default its password {what}"]
+            what = (
+                "with all permissions (--reset-admin)" if change.resets else "in case it has none"
+            )
+            return [f"this node proposes its password for the user default, {what}"]
         return []
