@@ -314,6 +314,8 @@ class SimulatedServer:
         if restarts:
             self.kill(power=False)
             self.why_down = "killed, and its snapshot is damaged"
+        elif self.disk.record.snapshot is None:
+            return False  # the file is one that the server does not use
         self.disk.damage_snapshot(is_noticed=restarts)
         return True
 
