@@ -19,9 +19,9 @@ from quorate.replica.submissions import Submissions
 def _before_execution(patches, prepare):
     execute = sessions._execute
 
-    def prepared(self, commands, first_seq, limits, apply, before):
+    def prepared(self, commands, first_seq, *rest, **options):
         prepare(self, first_seq)
-        return execute(self, commands, first_seq, limits, apply, before)
+        return execute(self, commands, first_seq, *rest, **options)
 
     patches.setattr(sessions, "_execute", prepared)
 

@@ -23,6 +23,7 @@ from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine, StateMa
 QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
 
+_OLDEST_WRITES_LEVEL = 5
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
@@ -245,6 +246,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             self._leveled.enter(index=index, date_ms=self.date_ms, level=self._level)
             if self._level > 1:
                 self._sessions.limit_replies(self._leveled.dropped_reply)
+            if self._level >= _OLDEST_WRITES_LEVEL:
+                self._sessions.admit_oldest_writes()
 
     def set_time(self, time_ms: int) -> None:
         """Takes in the present cluster time, for reads that tell the time."""

@@ -68,6 +68,7 @@ class SessionTable:
         self._id_of_owner: dict[int, int] = {}
         self._reply_bytes = 0  # of the sessions of clients
         self._dropped_reply: bytes | None = None
+        self._admits_oldest = False
         self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
 
     def __len__(self) -> int:
@@ -81,6 +82,13 @@ class SessionTable:
                 executed again.
         """
         self._dropped_reply = dropped
+
+    def admit_oldest_writes(self) -> None:
+        """From now on, executes the write after `acked` even if its session is full of replies.
+
+        Those are replies to later writes, and the client can acknowledge none before this one.
+        """
+        self._admits_oldest = True
 
     def expire(self, time_ms: int) -> None:
         """Ends sessions that were idle too long. Call it before the operations of each entry."""
@@ -152,7 +160,13 @@ class SessionTable:
         before_bytes = session.reply_bytes
         session.acknowledge(submission.acked)
         outcomes = _execute(
-            session, submission.commands, submission.first_seq, self._limits, apply, before
+            session,
+            submission.commands,
+            submission.first_seq,
+            self._limits,
+            apply,
+            before,
+            admits_oldest=self._admits_oldest,
         )
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
@@ -298,6 +312,8 @@ def _execute(
     limits: SessionLimits,
     apply: Callable[[bytes], bytes],
     before: Callable[[int], None] | None,
+    *,
+    admits_oldest: bool,
 ) -> tuple[Outcome, ...]:
     """Executes those commands that may be executed now, in order."""
     acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
@@ -318,7 +334,7 @@ def _execute(
             outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
         elif ordered and seq != last_seq + 1:
             outcome = Refusal.OUT_OF_ORDER
-        elif reply_bytes >= max_reply_bytes:
+        elif reply_bytes >= max_reply_bytes and not (admits_oldest and seq == acked + 1):
             outcome = Refusal.BEYOND_WINDOW
         else:
             if before is not None:
