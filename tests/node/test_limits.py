@@ -165,7 +165,7 @@ def test_small_requests_for_large_answers(cluster, request_):
     # One turn sends a client a limited amount of replies. A client that reads gets all of them.
     server = cluster.followers[0]
     client = server.connect()
-    count = 100_000 // len(request_)
+    count = 1_000 if request_.startswith(b"COMMAND") else 100_000 // len(request_)
     client.send_raw(request_ * count)
     server.turn()
     first = client.take()

@@ -17,6 +17,7 @@ import msgspec
 from quorate.node.peer_admission import MAX_NON_MEMBER_PEERS, MAX_PENDING_HANDSHAKES
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import MAX_MEMBERS
+from quorate.runtime.memory import resident_bytes
 
 _STOPPING = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGXCPU", "SIGPWR")
 """The last two: the limit on processor time is reached (`ulimit -t`), and the power fails."""
@@ -40,6 +41,9 @@ _ALLOCATOR_OPTIONS = {
     -8: 1,  # M_ARENA_MAX: all threads use the same memory
 }
 """Options of glibc's `mallopt`, by number."""
+
+_AGED_AFTER_BYTES = 4 * 1024 * 1024
+_AGING_PERIOD_S = 0.2
 
 log = logging.getLogger("quorate")
 
@@ -114,7 +118,21 @@ def limit_garbage_collection() -> None:
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000, 20, 100)
+    gc.set_threshold(50_000, 20, 10_000)
+    _age_new_data(resident_bytes())
+
+
+def _age_new_data(before: int) -> None:
+    """Lets the collector look at new objects whenever memory has grown a little, and then no more.
+
+    By itself it counts containers, not what they hold. A few thousand hold millions of members, and
+    to look at all of those at once took it 60 ms.
+    """
+    present = resident_bytes()
+    if present >= before + _AGED_AFTER_BYTES:
+        gc.collect(1)
+        before = present
+    asyncio.get_running_loop().call_later(_AGING_PERIOD_S, _age_new_data, min(before, present))
 
 
 def reuse_memory_of_large_values() -> None:
