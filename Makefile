@@ -21,6 +21,9 @@ COMPILED := src/quorate/compiled.json
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
 test test-long soak coverage fuzz: export QUORATE_COMPILE ?= 0
 
+# Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
+unexport PYTHONDONTWRITEBYTECODE
+
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
 

@@ -27,6 +27,7 @@ settings.register_profile("night", settings.get_profile("always"), max_examples=
 settings.load_profile("day")
 
 
+@pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Runs files with real processes in parallel, but those with the marker `load` one by one.
 

@@ -185,7 +185,7 @@ def test_redis_py_with_default_settings(shared_cluster, node):
         # This client uses RESP3 by default.
         assert client.execute_command("HELLO")[b"proto"] == 3
         with pytest.raises(redis.ResponseError, match="unknown command"):
-            client.lpush("py", "x")
+            client.execute_command("LOLWUT")
         assert client.set("py", "x", ex=10, nx=True) is True
         assert client.set("py", "y", nx=True) is None
         assert 0 < client.ttl("py") <= 10
