@@ -1,0 +1,58 @@
+-- The budget of a run, in units of about 10 nanoseconds or 8 bytes, and its end by a limit.
+local sandbox = ...
+local error, sethook = error, debug.sethook
+
+local PERIOD = 400
+local SPENT = "script exceeds its budget of work and memory: do less in one script"
+
+local left, period_price, reason = math.huge, PERIOD, nil
+local threads = {}
+
+-- Ends the run. All that catches errors calls `charge`, which raises this one again.
+local function halt(why)
+  left, reason = -1, reason or why
+  error(reason, 0)
+end
+
+local function charge(units)
+  left = left - units
+  if not (left >= 0) then halt(SPENT) end
+end
+
+local function hook()
+  charge(period_price)
+end
+
+-- Counts the instructions of a new coroutine. Each period is paid at its start.
+function sandbox.watch(thread)
+  left = left - period_price
+  threads[#threads + 1] = thread
+  sethook(thread, hook, "", PERIOD)
+  return thread
+end
+
+-- Makes each further instruction one unit dearer.
+function sandbox.raise_price()
+  period_price = period_price + PERIOD
+end
+
+function sandbox.units_left()
+  return left
+end
+
+function sandbox.open_budget(units)
+  left, period_price, reason = units, PERIOD, nil
+end
+
+-- Returns the units that are left, and the reason if the run was halted.
+function sandbox.close_budget()
+  for index = #threads, 1, -1 do
+    sethook(threads[index])
+    threads[index] = nil
+  end
+  local units = left
+  left = math.huge
+  return units, reason or units < 0 and SPENT or nil
+end
+
+sandbox.charge, sandbox.halt = charge, halt

@@ -1,0 +1,162 @@
+"""The format in which Lua 5.1 dumps a function on this machine (`ldump.c`, `lopcodes.h`)."""
+
+import struct
+from array import array
+from dataclasses import dataclass
+from typing import Final
+
+MOVE, LOADK, LOADBOOL, LOADNIL, GETUPVAL, GETGLOBAL, GETTABLE, SETGLOBAL, SETUPVAL = range(9)
+SETTABLE, NEWTABLE, SELF, ADD, SUB, MUL, DIV, MOD, POW, UNM, NOT, LEN, CONCAT = range(9, 22)
+JMP, EQ, LT, LE, TEST, TESTSET, CALL, TAILCALL, RETURN, FORLOOP, FORPREP = range(22, 33)
+TFORLOOP, SETLIST, CLOSE, CLOSURE, VARARG = range(33, 38)
+
+OPCODE_MASK: Final = 63
+CONSTANT: Final = 256
+"""An operand from this number on names a constant, not a register."""
+WIDE_SHIFT: Final = 14
+JUMP_BIAS: Final = 131_071
+
+_HEADER_BYTES: Final = 12
+_NIL, _BOOLEAN, _NUMBER, _STRING = 0, 1, 3, 4
+_CONSTANT_BYTES: Final = {_NIL: 0, _BOOLEAN: 1, _NUMBER: 8}
+_INT: Final = struct.Struct("i")
+_SIZE: Final = struct.Struct("N")
+_RANGE: Final = struct.Struct("ii")
+
+
+def instruction(opcode: int, a: int, b: int = 0, c: int = 0) -> int:
+    return opcode | a << 6 | c << 14 | b << 23
+
+
+def wide(opcode: int, a: int, operand: int) -> int:
+    return opcode | a << 6 | operand << WIDE_SHIFT
+
+
+def jump(distance: int) -> int:
+    return wide(JMP, 0, distance + JUMP_BIAS)
+
+
+def fields(word: int) -> tuple[int, int, int, int]:
+    """Returns the arguments that `instruction` takes."""
+    return word & OPCODE_MASK, word >> 6 & 255, word >> 23, word >> 14 & 511
+
+
+def encode_constant(value: bytes | int) -> bytes:
+    if isinstance(value, bytes):
+        return bytes([_STRING]) + _SIZE.pack(len(value) + 1) + value + b"\0"
+    return struct.pack("=Bd", _NUMBER, value)
+
+
+def is_number(constant: bytes) -> bool:
+    return constant[0] == _NUMBER
+
+
+@dataclass(slots=True)
+class Function:
+    """A compiled function. Fields of the type bytes are still encoded."""
+
+    origin: bytes
+    upvalues: int
+    parameters: int
+    vararg_flags: int
+    registers: int
+    code: list[int]
+    constants: list[bytes]
+    children: list["Function"]
+    lines: list[int]
+    variables: list[tuple[bytes, int, int]]
+    upvalue_names: list[bytes]
+
+    def encode(self) -> bytes:
+        variables = [name + _RANGE.pack(start, end) for name, start, end in self.variables]
+        parts = (
+            self.origin,
+            bytes([self.upvalues, self.parameters, self.vararg_flags, self.registers]),
+            array("I", [len(self.code), *self.code]).tobytes(),
+            _counted(self.constants),
+            _counted([child.encode() for child in self.children]),
+            array("I", [len(self.lines), *self.lines]).tobytes(),
+            _counted(variables),
+            _counted(self.upvalue_names),
+        )
+        return b"".join(parts)
+
+
+def _counted(parts: list[bytes]) -> bytes:
+    return _INT.pack(len(parts)) + b"".join(parts)
+
+
+class TooComplexError(Exception):
+    """A script is not compiled; the text says why."""
+
+
+class Work:
+    """Counts the steps of compiling one script."""
+
+    LIMIT: Final = 140_000
+
+    def __init__(self) -> None:
+        self.steps = 0
+
+    def spend(self, steps: int) -> None:
+        self.steps += steps
+        if self.steps > self.LIMIT:
+            raise TooComplexError("too much code: split it, or pass its data as arguments")
+
+
+class Reader:
+    """Reads what `string.dump` has returned."""
+
+    _MAX_DEPTH: Final = 32
+    _FUNCTION_STEPS: Final = 150
+    _ITEM_STEPS: Final = 6
+
+    def __init__(self, dump: bytes, work: Work) -> None:
+        self._dump = dump
+        self._work = work
+        self._offset = 0
+        self.header = self._take(_HEADER_BYTES)
+
+    def function(self, depth: int = 0) -> Function:
+        if depth > self._MAX_DEPTH:
+            raise TooComplexError(f"functions are nested more than {self._MAX_DEPTH} deep")
+        self._work.spend(self._FUNCTION_STEPS)
+        origin = self._string() + self._take(_RANGE.size)
+        upvalues, parameters, vararg_flags, registers = self._take(4)
+        return Function(
+            origin,
+            upvalues,
+            parameters,
+            vararg_flags,
+            registers,
+            code=self._words(),
+            constants=[self._constant() for _ in self._items()],
+            children=[self.function(depth + 1) for _ in self._items()],
+            lines=self._words(),
+            variables=[(self._string(), self._int(), self._int()) for _ in self._items()],
+            upvalue_names=[self._string() for _ in self._items()],
+        )
+
+    def _take(self, length: int) -> bytes:
+        self._offset += length
+        return self._dump[self._offset - length : self._offset]
+
+    def _int(self) -> int:
+        return int(_INT.unpack(self._take(_INT.size))[0])
+
+    def _items(self) -> range:
+        count = self._int()
+        self._work.spend(self._ITEM_STEPS * count)
+        return range(count)
+
+    def _words(self) -> list[int]:
+        return array("I", self._take(_INT.size * self._int())).tolist()
+
+    def _string(self) -> bytes:
+        return self._take(_SIZE.size + _SIZE.unpack_from(self._dump, self._offset)[0])
+
+    def _constant(self) -> bytes:
+        kind = self._take(1)
+        if kind[0] == _STRING:
+            return kind + self._string()
+        return kind + self._take(_CONSTANT_BYTES[kind[0]])

@@ -1,0 +1,62 @@
+"""What happens to a script before and after Lua's own compiler; see `loading.lua`."""
+
+import re
+from typing import Final
+
+from quorate.kv.lua.bytecode import Reader, TooComplexError, Work
+from quorate.kv.lua.instrumentation import instrument
+
+MAX_SOURCE_BYTES: Final = 256 * 1024
+_MAX_NAME_BYTES: Final = 200
+_BYTES_PER_STEP: Final = 4
+_TOKEN_STEPS: Final = 4
+_BRANCH_PAIRS_PER_STEP: Final = 50
+
+_TOKEN: Final = re.compile(
+    rb"""(?:--)?\[(=*+)\[.*?(?:\]\1\]|\Z) | --[^\r\n]*+
+    | "(?:[^"\\]++|\\.)*+"? | '(?:[^'\\]++|\\.)*+'?
+    | (?P<operator>[%%^])(?!\s*+[A-Za-z_])
+    | \b(?: (?P<branch>(?:elseif|break|and|or)\b) | (?P<name>\w{%d}) )"""
+    % (_MAX_NAME_BYTES + 1),
+    re.VERBOSE | re.DOTALL,
+)
+
+
+def prepare(source: bytes) -> tuple[int, bytes | None, bytes]:
+    """Returns the steps so far, an error or None, and the source for Lua's compiler."""
+    work = Work()
+    branches = 0
+
+    def replace(token: re.Match[bytes]) -> bytes:
+        nonlocal branches
+        work.spend(_TOKEN_STEPS)
+        if token.lastgroup == "name":  # a dump repeats it for each function that uses it
+            raise TooComplexError(f"a name or number has more than {_MAX_NAME_BYTES} characters")
+        if token.lastgroup == "branch":  # the compiler walks through the earlier ones
+            branches += 1
+            work.spend(branches // _BRANCH_PAIRS_PER_STEP)
+        # The compiler would work out `2^0.5` itself, in the way of this machine. For the guard
+        # `power`, "?same"^x is x.
+        return token[0] + b'"?same"^' if token.lastgroup == "operator" else token[0]
+
+    if len(source) > MAX_SOURCE_BYTES:
+        return 0, b"the source has more than %d bytes" % MAX_SOURCE_BYTES, b""
+    try:
+        work.spend(len(source) // _BYTES_PER_STEP)
+        text = b" " + _TOKEN.sub(replace, source)  # no binary chunk begins with a blank
+    except TooComplexError as error:
+        return work.steps, str(error).encode(), b""
+    return work.steps, None, text
+
+
+def finish(dump: bytes, steps: int) -> tuple[int, bytes | None, bytes, int]:
+    """Returns all steps, an error or None, the guarded dump, and the length of its longest code."""
+    work = Work()
+    work.spend(steps)
+    reader = Reader(dump, work)
+    try:
+        function = reader.function()
+        longest = instrument(function, work)
+    except TooComplexError as error:
+        return work.steps, str(error).encode(), b"", 0
+    return work.steps, None, reader.header + function.encode(), longest

@@ -1,0 +1,132 @@
+"""Replies as values of Lua, and values of Lua as words and replies."""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from quorate.kv.doubles import format_double
+from quorate.kv.replies import (
+    OK,
+    DoubleText,
+    ErrorReply,
+    NullArray,
+    Reply,
+    Shape,
+    Shaped,
+    SimpleString,
+)
+
+BYTES_PER_UNIT: Final = 8
+ITEM_UNITS: Final = 50
+_TABLE_UNITS: Final = 250
+_DOUBLE_UNITS: Final = 300
+_LONG: Final = 2**63
+_EXACT: Final = 2**53
+_BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
+
+
+def word_of(number: float) -> bytes:
+    """Returns a number as the argument of a command."""
+    if type(number) is int and -_EXACT < number < _EXACT:
+        return b"%d" % number
+    return b"nan" if math.isnan(number) else format_double(float(number))
+
+
+def error_text(text: bytes) -> bytes:
+    """Returns the field `err` for `redis.error_reply`."""
+    code, blank, rest = text.partition(b"\0")[0].removeprefix(b"-").partition(b" ")
+    return code + b" " + rest.strip(b"\r\n") if blank else b"ERR " + code.strip(b"\r\n")
+
+
+def read_result(items: Iterator[Any]) -> Reply:
+    """Reads one value from the list that `results.lua` has written."""
+    item = next(items)
+    if type(item) is bytes:
+        return item
+    if item is False:
+        return None
+    if item is not True:  # beyond the range, as Redis on x86
+        return int(item) if -_LONG <= float(item) < _LONG else -_LONG
+    kind, value = next(items), next(items)
+    if type(value) is not int:
+        return value if type(value) is bool else _read_text(kind, value)
+    inner: list[Any] = [read_result(items) for _ in range(value)]
+    return inner if kind == b"array" else Shaped(Shape.MAP if kind == b"map" else Shape.SET, inner)
+
+
+def _read_text(kind: bytes, text: bytes) -> Reply:
+    if kind == b"double":
+        return DoubleText(text) if text == b"nan" else float(text)
+    if kind == b"line":
+        return text.translate(_BLANKS)
+    line = text.partition(b"\0")[0]
+    if kind == b"ok":
+        return OK if line == b"OK" else SimpleString(as_line(line))
+    code, _, rest = as_line(line.rstrip(b"\r\n")).partition(" ")
+    return ErrorReply(code, rest)
+
+
+def as_line(text: bytes) -> str:
+    return text.translate(_BLANKS).decode(errors="replace")
+
+
+class Converter:
+    """Makes a value of Lua from one reply.
+
+    Attributes:
+        units: the price. Once it exceeds the budget, the value is not completed.
+    """
+
+    def __init__(self, new_table: Callable[[Any], object], budget: float, resp: int) -> None:
+        self.units = 0
+        self._new_table = new_table
+        self._budget = budget
+        self._is_resp3 = resp == 3
+
+    def convert(self, reply: Reply) -> object:
+        self.units += ITEM_UNITS
+        if isinstance(reply, bytes):
+            self.units += len(reply) // BYTES_PER_UNIT
+            return reply
+        if isinstance(reply, int):
+            return float(reply)
+        if reply is None or isinstance(reply, NullArray):
+            return None if self._is_resp3 else False
+        if isinstance(reply, str):
+            return self.convert(reply.encode())
+        if isinstance(reply, float | DoubleText):
+            self.units += _DOUBLE_UNITS
+            text = format_double(reply) if isinstance(reply, float) else reply.text
+            return self._table({b"double": float(text)}) if self._is_resp3 else text
+        return self._table(self._content(reply))
+
+    def _content(
+        self, reply: SimpleString | ErrorReply | Shaped | Sequence[Reply] | Mapping[str, Reply]
+    ) -> object:
+        if isinstance(reply, SimpleString):
+            return {b"ok": self.convert(reply.text)}
+        if isinstance(reply, ErrorReply):
+            return {b"err": self.convert(str(reply)), b"ignore_error_stats_update": True}
+        if isinstance(reply, Shaped):
+            return self._shaped(reply.shape, reply.items)
+        if isinstance(reply, Mapping):
+            return self._shaped(Shape.MAP, [each for pair in reply.items() for each in pair])
+        return self._items(reply)
+
+    def _shaped(self, shape: Shape, replies: Sequence[Reply]) -> object:
+        items = self._items(replies)
+        if not self._is_resp3:
+            return items
+        if shape is Shape.SET:
+            return {b"set": self._table(dict.fromkeys(items, True))}
+        pairs = zip(items[::2], items[1::2], strict=False)
+        if shape is Shape.MAP:
+            return {b"map": self._table(dict(pairs))}
+        return [self._table(pair) for pair in pairs]
+
+    def _items(self, replies: Sequence[Reply]) -> list[object]:
+        return [self.convert(reply) for reply in replies if self.units <= self._budget]
+
+    def _table(self, content: object) -> object:
+        self.units += _TABLE_UNITS
+        return self._new_table(content) if self.units <= self._budget else False

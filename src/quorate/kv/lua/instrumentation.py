@@ -1,0 +1,194 @@
+"""Puts the calls of `guards.lua` into compiled functions.
+
+A guard is a global variable with a name that no source can spell. It is called in registers above
+those of the function. The original instruction stays, and so do Lua's own error messages.
+"""
+
+from typing import Final
+
+from quorate.kv.lua import bytecode as op
+from quorate.kv.lua.bytecode import Function, TooComplexError, Work, fields, instruction, jump, wide
+
+_MAX_REGISTERS: Final = 250
+_FREE_REGISTERS: Final = 8
+_NEEDS_ARG_TABLE: Final = 4
+_OBJECT_UNITS: Final = 12
+
+# At this price no function has 25,550 instructions, from which on SETLIST would take two words.
+_INSTRUCTION_STEPS: Final = 6
+_ADDED_STEPS: Final = 4
+
+_JUMPS: Final = frozenset({op.JMP, op.FORLOOP, op.FORPREP})
+_ARITHMETIC: Final = frozenset({op.ADD, op.SUB, op.MUL, op.DIV})
+_PLAIN: Final = frozenset(
+    {op.MOVE, op.LOADK, op.LOADBOOL, op.GETUPVAL, op.GETGLOBAL, op.GETTABLE, op.SETUPVAL}
+    | {op.SELF, op.NOT, op.JMP, op.EQ, op.TEST, op.TESTSET, op.FORLOOP, op.CLOSE}
+)
+
+
+def instrument(function: Function, work: Work) -> int:
+    """Changes a function and those inside it. Returns the length of the longest code."""
+    work.spend(_INSTRUCTION_STEPS * len(function.code))
+    _Rewriter(function, work).rewrite()
+    return max([len(function.code), *(instrument(child, work) for child in function.children)])
+
+
+def _is_open(word: int) -> bool:
+    """Returns whether it leaves any number of values, which the next instruction must take."""
+    opcode, _, b, c = fields(word)
+    return (opcode in (op.CALL, op.TAILCALL) and c == 0) or (opcode == op.VARARG and b == 0)
+
+
+def _table_size(code: int) -> int:
+    exponent, mantissa = divmod(code, 8)
+    return (mantissa + 8) << (exponent - 1) if exponent else mantissa
+
+
+class _Rewriter:
+    def __init__(self, function: Function, work: Work) -> None:
+        self._function = function
+        self._work = work
+        self._scratch = function.registers
+        self._registers = 0
+        self._reserve(2)
+        self._constants: dict[bytes | int, int] = {}
+
+    def rewrite(self) -> None:
+        function = self._function
+        code = self._on_entry()
+        lines = function.lines[:1] * len(code)
+        starts: list[int] = []
+        jumps = []
+        was_open = False
+        for index, word in enumerate(function.code):
+            starts.append(len(code))
+            opcode = word & op.OPCODE_MASK
+            if opcode not in _PLAIN:
+                is_open = _is_open(word)
+                if not was_open:
+                    added = self._before_open(index) if is_open else self._before(word)
+                    self._work.spend(_ADDED_STEPS * len(added))
+                    code += added
+                    lines += [function.lines[index]] * len(added)
+                was_open = is_open
+            if opcode in _JUMPS:
+                jumps.append((len(code), index + 1 + (word >> op.WIDE_SHIFT) - op.JUMP_BIAS))
+            code.append(word)
+            lines.append(function.lines[index])
+        starts.append(len(code))
+        for place, target in jumps:
+            opcode, a, _, _ = fields(code[place])
+            code[place] = wide(opcode, a, starts[target] - place - 1 + op.JUMP_BIAS)
+        function.code, function.lines = code, lines
+        function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
+        function.registers = self._registers
+
+    def _on_entry(self) -> list[int]:
+        """Pays for the frame, and for the table `arg` of Lua 5.0."""
+        units = 2 * self._function.registers
+        if self._function.vararg_flags & _NEEDS_ARG_TABLE:
+            return self._charge(units + 2 * _OBJECT_UNITS)
+        return self._charge(units) if self._function.registers > _FREE_REGISTERS else []
+
+    def _before(self, word: int) -> list[int]:
+        opcode, a, b, c = fields(word)
+        if opcode == op.SETTABLE:
+            return self._call(b"store", a, b, c)
+        if opcode == op.SETGLOBAL:
+            return self._call(b"store_global")
+        if opcode == op.CONCAT:
+            return self._before_concat(a, b, c)
+        if opcode in (op.LT, op.LE):
+            return [] if self._is_number(b) or self._is_number(c) else self._call(b"compare", b, c)
+        if opcode in _ARITHMETIC or opcode in (op.MOD, op.POW, op.UNM, op.FORPREP):
+            return self._before_arithmetic(opcode, a, b, c)
+        units = self._price(word)
+        return self._charge(units) if units else []
+
+    def _before_arithmetic(self, opcode: int, a: int, b: int, c: int) -> list[int]:
+        if opcode in (op.MOD, op.POW):
+            call = self._call(b"modulo" if opcode == op.MOD else b"power", b, c)
+            return call + self._if_result([instruction(op.MOVE, a, self._scratch), jump(1)])
+        if opcode == op.FORPREP:
+            return self._call(b"operands", a, a + 1) + self._call(b"operand", a + 2)
+        if opcode == op.UNM or self._is_number(c):
+            return self._call(b"operand", b)
+        return self._call(b"operands", b, c)
+
+    def _before_concat(self, result: int, first: int, last: int) -> list[int]:
+        one = wide(op.LOADK, self._scratch + 1, self._constant(1))
+        take = instruction(op.GETTABLE, result, self._scratch, self._scratch + 1)
+        call = self._call(b"concat", *range(first, last + 1))
+        return call + self._if_result([one, take, jump(1)])
+
+    def _price(self, word: int) -> int:
+        """Returns the units for work that is known before the script runs."""
+        opcode, a, b, c = fields(word)
+        if opcode == op.NEWTABLE:
+            return _OBJECT_UNITS + 2 * _table_size(b) + 10 * _table_size(c)
+        if opcode == op.CLOSURE:
+            upvalues = self._function.children[word >> op.WIDE_SHIFT].upvalues
+            return _OBJECT_UNITS + upvalues * (_OBJECT_UNITS + self._function.registers // 4)
+        if opcode in (op.LEN, op.TFORLOOP):
+            return 1 + c
+        values = {op.LOADNIL: b - a, op.VARARG: b, op.CALL: c}.get(opcode, 0)
+        return values if values > _FREE_REGISTERS else 0
+
+    def _before_open(self, start: int) -> list[int]:
+        """Guards a chain of instructions between which nothing may stand, as in `f(g(...))`."""
+        code, scratch = self._function.code, self._scratch
+        end = start
+        while _is_open(code[end]):
+            end += 1
+        units = self._price(code[end])
+        added = self._charge(units) if units else []
+        if code[start] & op.OPCODE_MASK == op.VARARG:
+            copy = instruction(op.VARARG, scratch + 1)
+            added += [self._guard(b"varargs"), copy, instruction(op.CALL, scratch, 0, 1)]
+        opcode, a, b, _ = fields(code[end - 1])
+        if opcode == op.TAILCALL:
+            # A library function needs the frame of its caller, for the line of an error.
+            added += [self._guard(b"builtins"), instruction(op.GETTABLE, scratch, scratch, a)]
+            call = instruction(op.CALL, a, b)
+            added += self._if_result([*code[start : end - 1], call, code[end]])
+        elif opcode == op.CALL and code[end] & op.OPCODE_MASK == op.RETURN:
+            added += self._call_with(b"pass_on", a - fields(code[end])[1])
+        return added
+
+    def _if_result(self, code: list[int]) -> list[int]:
+        return [instruction(op.TEST, self._scratch), jump(len(code)), *code]
+
+    def _charge(self, units: int) -> list[int]:
+        return self._call_with(b"charge", units)
+
+    def _call_with(self, name: bytes, number: int) -> list[int]:
+        return self._call(name, op.CONSTANT + self._constant(number))
+
+    def _call(self, name: bytes, *operands: int) -> list[int]:
+        self._reserve(1 + len(operands))
+        code = [self._guard(name)]
+        for register, operand in enumerate(operands, self._scratch + 1):
+            if operand < op.CONSTANT:
+                code.append(instruction(op.MOVE, register, operand))
+            else:
+                code.append(wide(op.LOADK, register, operand - op.CONSTANT))
+        code.append(instruction(op.CALL, self._scratch, len(operands) + 1, 2))
+        return code
+
+    def _reserve(self, count: int) -> None:
+        self._registers = max(self._registers, self._scratch + count)
+        if self._registers > _MAX_REGISTERS:
+            raise TooComplexError("function or expression too complex")
+
+    def _guard(self, name: bytes) -> int:
+        return wide(op.GETGLOBAL, self._scratch, self._constant(b"?" + name))
+
+    def _constant(self, value: bytes | int) -> int:
+        if value not in self._constants:
+            self._constants[value] = len(self._function.constants)
+            self._function.constants.append(op.encode_constant(value))
+        return self._constants[value]
+
+    def _is_number(self, operand: int) -> bool:
+        index = operand - op.CONSTANT
+        return index >= 0 and op.is_number(self._function.constants[index])

@@ -1,0 +1,87 @@
+"""Runs scripts and functions. A first line `#!...` of a source is skipped."""
+
+import functools
+from collections.abc import Sequence
+from typing import Any
+
+from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import Host, Registered
+from quorate.kv.lua.runtime import Runtime
+from quorate.kv.replies import ErrorReply, Reply
+
+
+class Sandbox:
+    """Holds only caches: no result depends on what it has run before. Threads may share it.
+
+    The methods raise `CommandError` for a source that does not compile, and `LimitError` at a
+    limit. An error of the running script is its reply. Exceptions of the host pass through.
+    """
+
+    def __init__(self) -> None:
+        self._idle: list[Runtime] = []
+
+    def check(self, source: bytes, *, is_library: bool = False) -> int:
+        """Compiles a source. Returns the steps that this takes without a cache."""
+        runtime = self._take()
+        try:
+            return runtime.compile(source, is_library=is_library).steps
+        finally:
+            self._idle.append(runtime)
+
+    def inspect(self, source: bytes, host: Host) -> list[Registered]:
+        """Loads a library. Returns its functions, in the order of their registration."""
+        host.steps += self.check(source, is_library=True)
+        found: Any = self._run(b"inspect", source, None, ((), ()), host)
+        if isinstance(found, ErrorReply):
+            raise CommandError(f"Error registering functions: {found}")
+        return [
+            Registered(name, description, tuple(flag.decode() for flag in flags))
+            for name, description, flags in found
+        ]
+
+    def run_script(
+        self,
+        source: bytes,
+        sha: bytes,
+        keys: Sequence[bytes],
+        arguments: Sequence[bytes],
+        host: Host,
+    ) -> Reply:
+        return self._run(b"script", source, sha, (keys, arguments), host)
+
+    def run_function(
+        self,
+        source: bytes,
+        name: bytes,
+        keys: Sequence[bytes],
+        arguments: Sequence[bytes],
+        host: Host,
+    ) -> Reply:
+        """Calls a function of a library, by the name that `inspect` has returned."""
+        return self._run(b"call", source, name, (keys, arguments), host)
+
+    def _run(
+        self,
+        task: bytes,
+        source: bytes,
+        name: bytes | None,
+        words: tuple[Sequence[bytes], Sequence[bytes]],
+        host: Host,
+    ) -> Reply:
+        runtime = self._take()
+        try:
+            return runtime.run(task, source, name, words, host)
+        finally:
+            self._idle.append(runtime)
+
+    def _take(self) -> Runtime:
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return Runtime()
+
+
+@functools.cache
+def shared_sandbox() -> Sandbox:
+    """Returns the sandbox of this process."""
+    return Sandbox()

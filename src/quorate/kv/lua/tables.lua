@@ -1,0 +1,73 @@
+-- The rules for writing to tables.
+local sandbox = ...
+local fail = sandbox.fail
+local type, next, rawget, metatable_of = type, next, rawget, debug.getmetatable
+
+local frozen, builtins = {}, {}
+
+-- Such keys would be ordered by their addresses, which also decide `#` of a table with holes.
+local BY_ADDRESS = { table = true, ["function"] = true, thread = true, userdata = true }
+local LINKS = { __index = true, __newindex = true }
+
+-- Makes a table read-only, and all that it leads to.
+function sandbox.freeze(value)
+  if type(value) == "function" then builtins[value] = true end
+  if type(value) == "table" and not frozen[value] then
+    frozen[value] = true
+    sandbox.freeze(metatable_of(value))
+    for _, inner in next, value do sandbox.freeze(inner) end
+  end
+  return value
+end
+
+function sandbox.refuse_write()
+  fail("Attempt to modify a readonly table")
+end
+
+function sandbox.check_writable(target)
+  if frozen[target] then sandbox.refuse_write() end
+end
+
+function sandbox.check_key(key)
+  if BY_ADDRESS[type(key)] then
+    fail("a " .. type(key) .. " cannot be the key of a table: use tostring(key)")
+  end
+end
+
+-- One instruction follows a whole chain of metatables. Each table that can be in the middle of a
+-- chain raises the price: `links` is true for those, and false for the ends.
+local function check_link(event, target)
+  if type(target) ~= "table" then return end
+  if event == "__newindex" then sandbox.check_writable(target) end
+  local links = sandbox.run.links or {}
+  sandbox.run.links = links
+  if not links[target] then
+    links[target] = metatable_of(target) ~= nil
+    if links[target] then sandbox.raise_price() end
+  end
+end
+
+function sandbox.check_store(target, key, value)
+  if frozen[target] then sandbox.refuse_write() end
+  if BY_ADDRESS[type(key)] then sandbox.check_key(key) end
+  if LINKS[key] then check_link(key, value) end
+end
+
+function sandbox.set_metatable(target, metatable)
+  sandbox.check_writable(target)
+  if metatable then
+    check_link("__index", rawget(metatable, "__index"))
+    check_link("__newindex", rawget(metatable, "__newindex"))
+  end
+  setmetatable(target, metatable)
+  local links = sandbox.run.links
+  if links and links[target] == false then check_link("__index", target) end
+  return target
+end
+
+function sandbox.metamethod(value, event)
+  local metatable = metatable_of(value)
+  return metatable and rawget(metatable, event)
+end
+
+sandbox.builtins = builtins

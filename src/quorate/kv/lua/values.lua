@@ -1,0 +1,43 @@
+-- Operations on values that are charged by their size, and are the same on every machine.
+local sandbox = ...
+local charge = sandbox.charge
+local type, tonumber = type, tonumber
+
+local MAX_VALUES = 8000
+
+sandbox.null = newproxy()
+
+function sandbox.text(number)
+  if number ~= number then return "nan" end -- its sign depends on the processor
+  charge(number < 1e20 and number > -1e20 and 60 or 200)
+  return number .. ""
+end
+
+function sandbox.number(value)
+  if type(value) == "string" then charge(20 + 2 * #value) end
+  return tonumber(value)
+end
+
+-- Lua calls `strcoll` for each zero byte in two strings.
+function sandbox.charge_comparison(one, other)
+  if type(one) == "string" and type(other) == "string" then
+    charge(#one < #other and #one or #other)
+  end
+end
+
+function sandbox.less(one, other)
+  sandbox.charge_comparison(one, other)
+  return one < other
+end
+
+-- Pays for a list of values on the stack, and for the frames that may wait to pass it on.
+function sandbox.spread(count)
+  if count > MAX_VALUES then sandbox.fail("stack overflow (too many values)") end
+  if count <= 0 then return end
+  local run = sandbox.run
+  if count > run.widest then
+    charge(run.passes * (count - run.widest) / 4)
+    run.widest = count
+  end
+  charge(4 * count)
+end
