@@ -33,6 +33,10 @@ class Host(Protocol):
 
     steps: int
 
+    @property
+    def seed(self) -> int:
+        """Where `math.random` starts. It is the same on every node."""
+
     def call(self, words: list[bytes], /) -> Reply:
         """Executes a command. Returns its error as a reply, or raises `LimitError`."""
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from lupa.lua51 import LuaRuntime
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua import compiler
+from quorate.kv.lua import compiler, elementary, printing
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     Converter,
@@ -21,7 +21,10 @@ from quorate.kv.lua.host import MAX_SCRIPT_STEPS, UNITS_PER_STEP, Host, LimitErr
 from quorate.kv.replies import OK, ErrorReply, Reply
 
 _CORE: Final = ("budget", "errors", "values", "tables", "guards", "base", "loading")
-_LIBRARIES: Final[tuple[str, ...]] = ()
+_LIBRARIES: Final = (
+    *("arguments", "bytes", "patterns", "format", "json_encoder", "json_decoder"),
+    *("string", "table", "math", "bit", "struct", "cjson", "cmsgpack"),
+)
 _INTERFACE: Final = ("redis", "registration", "results")
 
 _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
@@ -29,6 +32,11 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
     b"finish": compiler.finish,
     b"error_text": error_text,
     b"sha1hex": lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
+    b"lower": bytes.lower,
+    b"upper": bytes.upper,
+    b"format_float": printing.format_float,
+    b"format_unsigned": printing.format_unsigned,
+    b"calculate": elementary.calculate,
 }
 
 _RUN_UNITS: Final = 600
@@ -65,6 +73,7 @@ class Runtime:
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
         python = {**_HELPERS, b"call": self._call, b"may_call": self._may_call, b"log": self._log}
+        python[b"seed"] = self._seed
         shared = {b"python": self._table(python), b"globals": self._table(), b"run": self._table()}
         sandbox = self._table({**shared, b"UNITS_PER_STEP": UNITS_PER_STEP})
         for name in (*_CORE, *_LIBRARIES, *_INTERFACE):
@@ -142,6 +151,10 @@ class Runtime:
         host.steps = before = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
         may = host.may_call([each if isinstance(each, bytes) else word_of(each) for each in values])
         return (host.steps - before) * UNITS_PER_STEP, may
+
+    def _seed(self) -> int:
+        """Returns 48 bits. Without the hash, neighbouring seeds would give related numbers."""
+        return int.from_bytes(hashlib.sha256(str(self._host.seed).encode()).digest()[:6])
 
     def _log(self, level: int, text: bytes) -> None:
         self._host.log(level, text)

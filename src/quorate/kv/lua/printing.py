@@ -1,0 +1,11 @@
+"""Digits for `string.format` where those of C depend on the processor or the locale."""
+
+
+def format_float(directive: bytes, precision: int, value: float) -> bytes:
+    """Returns the digits without a sign."""
+    return directive % (precision, abs(float(value)))
+
+
+def format_unsigned(directive: bytes, value: float) -> bytes:
+    """Returns the digits of the lowest 64 bits."""
+    return directive % (int(value) % 2**64)
