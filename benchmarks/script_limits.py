@@ -8,7 +8,7 @@ import sys
 import time
 
 from tests.kv.lua_host import EchoHost, run
-from tests.kv.lua_hostile import ENDLESS, SOURCES, run_hostile
+from tests.kv.lua_hostile import ENDLESS, SOURCES, UNCOUNTED, run_hostile
 
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.sandbox import shared_sandbox
@@ -38,9 +38,11 @@ def limiter_seconds(count: int = 1000) -> float:
 
 def main() -> None:
     run("return 1")
-    scripts = ENDLESS | SOURCES
+    scripts = ENDLESS | SOURCES | UNCOUNTED
     for name in sys.argv[1:] or scripts:
-        print(f"{name:20} {max(seconds(scripts[name]) for _ in range(3)) * 1e3:7.1f} ms", flush=True)
+        print(
+            f"{name:20} {max(seconds(scripts[name]) for _ in range(3)) * 1e3:7.1f} ms", flush=True
+        )
     print(f"{'rate limiter':20} {min(limiter_seconds() for _ in range(10)) * 1e6:7.1f} us")
 
 

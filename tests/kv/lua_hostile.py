@@ -34,7 +34,9 @@ ENDLESS = {
     "pcall": _loop("pcall(function() while true do end end)"),
     "xpcall": _loop("xpcall(f, f)", "local function f() while true do end end"),
     "coroutines": _loop("coroutine.wrap(function() for i = 1, 300 do end end)()"),
-    "switches": _loop("f()", "local f = coroutine.wrap(function() while 1 do coroutine.yield() end end)"),
+    "switches": _loop(
+        "f()", "local f = coroutine.wrap(function() while 1 do coroutine.yield() end end)"
+    ),
     "reader": _loop("load(function() return ' ' end)"),
     "recursion": _loop("pcall(f)", "local function f() f() end"),
     "wide frames": _loop("pcall(f)", f"local function f() f() local {_NAMES} end"),
@@ -53,7 +55,10 @@ ENDLESS = {
     "short strings": _loop("x = 'k' .. i"),
     "large numbers": _loop("x = 1.7e308 .. 5e-324"),
     "small numbers": _loop("x = tostring(1.2345e-300)"),
-    "__concat": _loop("x = 'a' .. t .. 'b'", "local t = setmetatable({}, {__concat = function() return digits end})"),
+    "__concat": _loop(
+        "x = 'a' .. t .. 'b'",
+        "local t = setmetatable({}, {__concat = function() return digits end})",
+    ),
     "comparison": _loop("x = zeros < zeros"),
     "coercion": _loop("x = digits + 1"),
     "bounds": _loop("for j = 1, digits do end"),
@@ -61,8 +66,13 @@ ENDLESS = {
     "power": _loop("x = 1.1 ^ (i / 7777)"),
     "unpack": _loop("unpack(ARGV, 1, 7000)"),
     "varargs": "local function f(...) while 1 do type(...) end end f(unpack({}, 1, 7000))",
-    "returns": _loop("f(9000)", "local function f(n) if n == 0 then return unpack({}, 1, 7000) end return 1, f(n - 1) end"),
-    "metatables": _loop("x = t.a " * 20, "local t = {} for i = 1, 98 do t = setmetatable({}, {__index = t}) end"),
+    "returns": _loop(
+        "f(9000)",
+        "local function f(n) if n == 0 then return unpack({}, 1, 7000) end return 1, f(n - 1) end",
+    ),
+    "metatables": _loop(
+        "x = t.a " * 20, "local t = {} for i = 1, 98 do t = setmetatable({}, {__index = t}) end"
+    ),
     "pairs": _loop("for k in pairs(t) do end", _FILL),
     "names": _loop("tostring({})"),
     "loadstring": _loop("loadstring('return 1')"),
@@ -73,15 +83,14 @@ ENDLESS = {
     "commands": _loop("redis.call('echo', i)"),
     "fractions": _loop("redis.call('echo', i / 7e200, i / 7e200, i / 7e200)"),
     "long words": _loop("redis.call('echo', digits, 'x')"),
-    **{f"replies: {name}": _loop(f"redis.pcall('{name}')", "redis.setresp(3)") for name in _REPLIES},
+    **{
+        f"replies: {name}": _loop(f"redis.pcall('{name}')", "redis.setresp(3)") for name in _REPLIES
+    },
     "wide result": "local t = {1} for i = 1, 30 do t = {t, t} end return t",
     "long result": f"{_FILL} return {{t, t, t}}",
     "deep result": "local t = {} t[1] = t return t",
+    "table of nils": _loop("next(t)", "local t = {unpack({}, 1, 7000)}"),
     "emptied table": _loop("next(t)", f"{_FILL} for i = 1, #t do t[i] = nil end"),
-    "rehashing": _loop("t[-i] = 1 t[-i] = nil", _FILL),
-    "rehashing nodes": _loop("t[-i] = nil t[-i - 1024] = 1", "local t = {} for i = 1, 1024 do t[-i] = 1 end"),
-    "colliding numbers": _loop("x = t[k]", "local t, k = {}, 2^52 for i = 1, 2000 do t[k + i * (2^32 - 1) + 2^32] = 1 end k = k + 2 * 2^32 - 1"),
-    "colliding strings": _loop("x = head .. (100000 + i) .. 'x'", f"local head = '{'x' * 250}'"),
 }
 """Each ends at a limit."""
 
@@ -95,6 +104,21 @@ SOURCES = {
     "brackets": "[" + "=" * 250_000,
     "comments": "--\n" * 80_000,
     "parentheses": "return " + "(" * 250_000,
-    "lookups": f"local {_NAMES} " + f"return function({_NAMES}) " * 90 + "a=a " * 40_000 + "end " * 90,
+    "lookups": f"local {_NAMES} "
+    + f"return function({_NAMES}) " * 90
+    + "a=a " * 40_000
+    + "end " * 90,
 }
 """Each is hard to compile."""
+
+UNCOUNTED = {
+    "rehashing": _loop(
+        "t[-i] = nil t[-i - 4096] = 1", "local t = {} for i = 1, 4096 do t[-i] = 1 end"
+    ),
+    "colliding numbers": _loop(
+        "x = t[k]",
+        "local t, k = {}, 0x10000080000000 for i = 1, 1000 do t[k] = 1 k = k + 4294967295 end",
+    ),
+    "colliding strings": _loop("x = head .. (100000 + i) .. 'x'", f"local head = '{'x' * 250}'"),
+}
+"""These end at a limit too, but late: the budget does not see into Lua's own hash tables."""

@@ -30,7 +30,18 @@ local function counted(...)
 end
 
 globals._VERSION, globals.type, globals.getmetatable = _VERSION, type, getmetatable
-globals.rawequal, globals.rawget, globals.next, globals.pairs = rawequal, rawget, next, pairs
+globals.rawequal, globals.rawget = rawequal, rawget
+
+function globals.next(...)
+  local target, key = ...
+  if type(target) ~= "table" then wrong_type(1, "next", "table", ...) end
+  return sandbox.next(target, key)
+end
+
+function globals.pairs(...)
+  if type((...)) ~= "table" then wrong_type(1, "pairs", "table", ...) end
+  return sandbox.next, (...), nil
+end
 
 local function next_item(list, index)
   if type(index) ~= "number" then wrong_type(2, "?", "number", list, index) end

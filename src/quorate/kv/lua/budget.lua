@@ -2,10 +2,10 @@
 local sandbox = ...
 local error, sethook = error, debug.sethook
 
-local PERIOD = 400
+local PERIOD, PERIOD_UNITS = 400, 500
 local SPENT = "script exceeds its budget of work and memory: do less in one script"
 
-local left, period_price, reason = math.huge, PERIOD, nil
+local left, period_price, reason = math.huge, PERIOD_UNITS, nil
 local threads = {}
 
 -- Ends the run. All that catches errors calls `charge`, which raises this one again.
@@ -41,7 +41,7 @@ function sandbox.units_left()
 end
 
 function sandbox.open_budget(units)
-  left, period_price, reason = units, PERIOD, nil
+  left, period_price, reason = units, PERIOD_UNITS, nil
 end
 
 -- Returns the units that are left, and the reason if the run was halted.

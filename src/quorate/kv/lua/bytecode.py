@@ -108,7 +108,7 @@ class Reader:
     """Reads what `string.dump` has returned."""
 
     _MAX_DEPTH: Final = 32
-    _FUNCTION_STEPS: Final = 150
+    _FUNCTION_STEPS: Final = 200
     _ITEM_STEPS: Final = 6
 
     def __init__(self, dump: bytes, work: Work) -> None:

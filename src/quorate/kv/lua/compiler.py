@@ -11,7 +11,10 @@ _MAX_NAME_BYTES: Final = 200
 _BYTES_PER_STEP: Final = 4
 _TOKEN_STEPS: Final = 4
 _BRANCH_PAIRS_PER_STEP: Final = 50
+_LOOKUP_PAIRS_PER_STEP: Final = 250
+_MAX_LOCALS: Final = 200
 
+_NAME_BYTES: Final = re.sub(rb"\W", b" ", re.sub(rb"\w", b"a", bytes(range(256))))
 _TOKEN: Final = re.compile(
     rb"""(?:--)?\[(=*+)\[.*?(?:\]\1\]|\Z) | --[^\r\n]*+
     | "(?:[^"\\]++|\\.)*+"? | '(?:[^'\\]++|\\.)*+'?
@@ -20,6 +23,15 @@ _TOKEN: Final = re.compile(
     % (_MAX_NAME_BYTES + 1),
     re.VERBOSE | re.DOTALL,
 )
+
+
+def _lookup_steps(source: bytes) -> int:
+    """Returns a bound for comparing each name with all local variables around it."""
+    functions = source.count(b"function")
+    declared = functions + source.count(b",") + source.count(b"local") + 4 * source.count(b"for")
+    visible = min(declared, _MAX_LOCALS * (functions + 1)) + 10 * min(functions, _MAX_LOCALS)
+    names = source.translate(_NAME_BYTES).count(b" a")
+    return names + names * visible // _LOOKUP_PAIRS_PER_STEP
 
 
 def prepare(source: bytes) -> tuple[int, bytes | None, bytes]:
@@ -42,10 +54,10 @@ def prepare(source: bytes) -> tuple[int, bytes | None, bytes]:
     if len(source) > MAX_SOURCE_BYTES:
         return 0, b"the source has more than %d bytes" % MAX_SOURCE_BYTES, b""
     try:
-        work.spend(len(source) // _BYTES_PER_STEP)
+        work.spend(len(source) // _BYTES_PER_STEP + _lookup_steps(source))
         text = b" " + _TOKEN.sub(replace, source)  # no binary chunk begins with a blank
     except TooComplexError as error:
-        return work.steps, str(error).encode(), b""
+        return min(work.steps, Work.LIMIT), str(error).encode(), b""
     return work.steps, None, text
 
 

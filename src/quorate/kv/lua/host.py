@@ -9,7 +9,7 @@ MAX_SCRIPT_STEPS: Final = 160_000
 """A script ends when `Host.steps` passes this number."""
 
 UNITS_PER_STEP: Final = 15
-"""Inside the sandbox, work is counted in units. An instruction of Lua is one."""
+"""Inside the sandbox, work is counted in units. An instruction of Lua costs 1.25."""
 
 
 class LimitError(CommandError):

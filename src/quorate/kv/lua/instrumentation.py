@@ -103,7 +103,10 @@ class _Rewriter:
         if opcode in _ARITHMETIC or opcode in (op.MOD, op.POW, op.UNM, op.FORPREP):
             return self._before_arithmetic(opcode, a, b, c)
         units = self._price(word)
-        return self._charge(units) if units else []
+        added = self._charge(units) if units else []
+        if opcode == op.NEWTABLE and _table_size(b) > _FREE_REGISTERS:
+            added += self._call_with(b"spread", _table_size(b))
+        return added
 
     def _before_arithmetic(self, opcode: int, a: int, b: int, c: int) -> list[int]:
         if opcode in (op.MOD, op.POW):
@@ -129,7 +132,7 @@ class _Rewriter:
         if opcode == op.CLOSURE:
             upvalues = self._function.children[word >> op.WIDE_SHIFT].upvalues
             return _OBJECT_UNITS + upvalues * (_OBJECT_UNITS + self._function.registers // 4)
-        if opcode in (op.LEN, op.TFORLOOP):
+        if opcode in (op.LEN, op.TFORLOOP):  # a binary search; a call
             return 1 + c
         values = {op.LOADNIL: b - a, op.VARARG: b, op.CALL: c}.get(opcode, 0)
         return values if values > _FREE_REGISTERS else 0

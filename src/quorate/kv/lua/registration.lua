@@ -33,7 +33,7 @@ local function read_named(arguments)
       .. "(representing named arguments).")
   end
   local entry = {}
-  for key, value in next, arguments do
+  for key, value in sandbox.next, arguments do
     key = text_of(key) or refuse("named argument key given to " .. NAME .. " is not a string")
     key = lower(key)
     if key == "function_name" or key == "description" then

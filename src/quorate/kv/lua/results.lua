@@ -4,7 +4,7 @@
 -- For an array, a map or a set, the value is the number of the items that follow.
 local sandbox = ...
 local charge = sandbox.charge
-local type, rawget, next = type, rawget, next
+local type, rawget, next = type, rawget, sandbox.next
 
 local MAX_DEPTH, ITEM_UNITS, TAGGED_UNITS = 32, 60, 250
 

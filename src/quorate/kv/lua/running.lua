@@ -102,7 +102,7 @@ local function run(task, body, longest_code, units, name, keys, arguments)
   local thread = sandbox.watch(create(tasks[task]))
   sandbox.run = {
     thread = thread, environment = script_environment, longest_code = longest_code,
-    resp = 2, widest = 0, passes = 0,
+    resp = 2, widest = 0, passes = 0, removed = {},
   }
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end

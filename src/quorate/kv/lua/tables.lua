@@ -1,7 +1,9 @@
 -- The rules for writing to tables.
 local sandbox = ...
-local fail = sandbox.fail
+local fail, charge = sandbox.fail, sandbox.charge
 local type, next, rawget, metatable_of = type, next, rawget, debug.getmetatable
+
+local FREE_GAP = 64
 
 local frozen, builtins = {}, {}
 
@@ -47,10 +49,31 @@ local function check_link(event, target)
   end
 end
 
+-- Counts a slot that a table may keep empty.
+function sandbox.note_removal(target)
+  local removed = sandbox.run.removed
+  removed[target] = (removed[target] or 0) + 1
+end
+
+-- Lua's `next` walks over empty slots: those of removed entries, and the nils of a constructor. A
+-- traversal pays for them at its start, and whenever it does not go on from its last key.
+function sandbox.next(target, key)
+  local run = sandbox.run
+  local gap = run.widest + (run.removed[target] or 0)
+  if gap <= FREE_GAP then return next(target, key) end
+  run.last_keys = run.last_keys or {}
+  if key == nil or key ~= run.last_keys[target] then charge(gap / 4) end
+  local found, value = next(target, key)
+  run.last_keys[target] = found
+  if found == nil then return nil end
+  return found, value
+end
+
 function sandbox.check_store(target, key, value)
   if frozen[target] then sandbox.refuse_write() end
   if BY_ADDRESS[type(key)] then sandbox.check_key(key) end
   if LINKS[key] then check_link(key, value) end
+  if value == nil and type(target) == "table" then sandbox.note_removal(target) end
 end
 
 function sandbox.set_metatable(target, metatable)

@@ -3,8 +3,6 @@ local sandbox = ...
 local charge = sandbox.charge
 local type, tonumber = type, tonumber
 
-local MAX_VALUES = 8000
-
 sandbox.null = newproxy()
 
 function sandbox.text(number)
@@ -30,9 +28,8 @@ function sandbox.less(one, other)
   return one < other
 end
 
--- Pays for a list of values on the stack, and for the frames that may wait to pass it on.
+-- Pays for a list of values, and for the frames that may wait to pass it on.
 function sandbox.spread(count)
-  if count > MAX_VALUES then sandbox.fail("stack overflow (too many values)") end
   if count <= 0 then return end
   local run = sandbox.run
   if count > run.widest then

@@ -1,0 +1,205 @@
+"""The sandbox is closed, bounded, and forgets each run."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_hostile import ENDLESS, MIB, SOURCES, run_hostile
+
+from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError, Registered
+from quorate.kv.lua.sandbox import Sandbox, shared_sandbox
+from quorate.kv.replies import ErrorReply
+
+
+@pytest.mark.processor(2)
+@pytest.mark.parametrize("name", ENDLESS)
+def test_endless_script_meets_a_limit(name):
+    with pytest.raises(LimitError):
+        run_hostile(ENDLESS[name])
+    assert run("return 1") == 1
+
+
+@pytest.mark.parametrize("name", ["additions", "functions", "branches", "lookups", "parentheses"])
+def test_hard_source_is_refused(name):
+    with pytest.raises(CommandError, match="Error compiling script"):
+        run(SOURCES[name])
+
+
+CATCHERS = [
+    "pcall(f)",
+    "xpcall(f, g)",
+    "xpcall(error, f)",
+    "load(f)",
+    "coroutine.resume(coroutine.create(f))",
+]
+
+
+@pytest.mark.parametrize("catcher", CATCHERS)
+@pytest.mark.parametrize(
+    ("body", "kind"),
+    [
+        ("while 1 do end", LimitError),
+        ("redis.pcall('limit')", LimitError),
+        ("redis.pcall('bug')", KeyError),
+    ],
+)
+def test_limits_and_exceptions_cannot_be_caught(catcher, body, kind):
+    host = EchoHost(limit=LimitError("too much"), bug=KeyError())
+    functions = f"local function f() {body} end local function g() redis.call('after') end"
+    with pytest.raises(kind):
+        run(f"{functions} {catcher} g()", host=host)
+    assert [b"after"] not in host.calls
+
+
+def test_exception_is_hidden_at_every_depth_of_the_stack():
+    """An error while the exception is looked at must not let the script go on."""
+    script = """
+        local function f(n)
+          if n > 0 then f(n - 1) else pcall(redis.call, 'bug') end
+        end
+        pcall(f, tonumber(ARGV[1])) redis.call('after')"""
+    for depth in range(16365, 16385):
+        host = EchoHost(bug=KeyError())
+        try:
+            run(script, b"%d" % depth, host=host)
+        except KeyError:
+            assert host.calls == [[b"bug"]]
+        else:
+            assert host.calls == [[b"after"]]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "python",
+        "os",
+        "io",
+        "debug",
+        "package",
+        "require",
+        "dofile",
+        "loadfile",
+        "print",
+        "getfenv",
+        "setfenv",
+        "newproxy",
+        "_G['?charge']",
+    ],
+)
+def test_global_is_absent(name):
+    assert "nonexistent global variable" in run(f"return {name}").text
+
+
+def test_all_that_is_reachable_is_lua_and_read_only():
+    script = """
+        local seen, found = {}, {}
+        local function visit(value, path)
+          if type(value) == 'userdata' and value ~= cjson.null then found[#found + 1] = path end
+          if type(value) ~= 'table' or seen[tostring(value)] then return end
+          seen[tostring(value)] = true
+          if pcall(rawset, value, 'x', nil) then found[#found + 1] = path end
+          visit(getmetatable(value), path .. '!')
+          for key, inner in pairs(value) do visit(inner, path .. '.' .. key) end
+        end
+        visit(_G, '') visit(getmetatable(''), 'string')
+        return found"""
+    assert sorted(run(script)) == [b".ARGV", b".KEYS"]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "redis = 1",
+        "_G.x = 1",
+        "redis.call = nil",
+        "getmetatable('').__index = nil",
+        "setmetatable(_G, nil)",
+        "loadstring('x = 1')()",
+        "setmetatable({}, {__newindex = redis}).x = 1",
+        "local m = {} local t = setmetatable({}, m) m.__newindex = redis t.x = 1",
+        "local m = {} local t = setmetatable({}, m) rawset(m, '__newindex', redis) t.x = 1",
+    ],
+)
+def test_shared_tables_cannot_be_changed(script):
+    assert "readonly table" in run(script).text
+
+
+def test_binary_chunk_is_not_loaded():
+    assert b"unexpected symbol" in run(r"return select(2, loadstring('\27LuaQ'))")
+
+
+@pytest.mark.parametrize("script", ["return {[{}] = 1}", "KEYS[type] = 1", "rawset({}, {}, 1)"])
+def test_object_is_no_key(script):
+    assert "cannot be the key" in run(script).text
+
+
+def test_nothing_of_the_machine_is_seen():
+    script = "return {tostring({}), tostring(0/0), -(0/0) .. '', 0/0 .. '', gcinfo(), 1/0}"
+    assert run(script) == [b"table: 0x000000000001", b"nan", b"nan", b"nan", 0, -(2**63)]
+
+
+def test_weak_table_keeps_its_entries():
+    script = """local t = setmetatable({{}}, {__mode = 'v'})
+        for i = 1, 9 do local s = ARGV[1] .. i collectgarbage() end return #t"""
+    assert run(script, b"x" * MIB) == 1
+
+
+def test_results_and_steps_do_not_depend_on_earlier_runs():
+    scripts = [
+        "local n = 0 local function f() n = n + 1 f() end return {n, pcall(f)}, n",
+        "local n = 0 local function f() n = n + 1 pcall(f) end f() return n",
+        "local t = {} for k in pairs(_G) do t[#t + 1] = k .. tostring(_G[k]) end return t",
+        "return loadstring('return redis.call(1)')()",
+    ]
+
+    def outcome(script, sandbox):
+        host = EchoHost()
+        return run(script, host=host, sandbox=sandbox), host.steps
+
+    expected = [outcome(script, Sandbox()) for script in scripts]
+    used = Sandbox()
+    for name in ("recursion", "metatables", "nested coroutines", "doubling", "returns"):
+        with pytest.raises(LimitError):
+            run_hostile(ENDLESS[name], used)
+        assert [outcome(script, used) for script in scripts] == expected
+
+
+def test_threads_share_a_sandbox():
+    script = "for i = 1, 50 do redis.call('x') end return ARGV[1]"
+    words = [b"%d" % number for number in range(50)]
+    with ThreadPoolExecutor(3) as pool:
+        assert list(pool.map(lambda word: run(script, word), words)) == words
+
+
+def test_real_work_fits():
+    assert run("for i = 1, 2000 do redis.call('set', 'key:' .. i, i) end") is None
+    assert len(run("return redis.call('echo', ARGV[1] .. 'x')", b"x" * MIB)) == MIB + 1
+
+
+def test_spent_budget_lets_no_command_through():
+    host = EchoHost()
+    host.steps = MAX_SCRIPT_STEPS
+    with pytest.raises(LimitError):
+        run("redis.call('x')", host=host)
+    assert not host.calls
+
+
+def test_log_and_permissions_reach_the_host():
+    host = EchoHost(get=True, set=False)
+    script = "redis.log(3, 'a', 1) return {redis.acl_check_cmd('get'), redis.acl_check_cmd('set')}"
+    assert run(script, host=host) == [1, None]
+    assert host.lines == [(3, b"a 1")]
+    assert isinstance(run("redis.acl_check_cmd('x')"), ErrorReply)
+
+
+def test_library_forgets_its_variables():
+    library = b"""#!lua name=counter
+        local n = 0
+        redis.log(1, 'loaded')
+        redis.register_function{function_name = 'f', flags = {'No-Writes'}, description = 'counts',
+          callback = function(keys, arguments) n = n + tonumber(arguments[1]) return n end}"""
+    sandbox, host = shared_sandbox(), EchoHost()
+    assert sandbox.inspect(library, host) == [Registered(b"f", b"counts", ("no-writes",))]
+    assert [sandbox.run_function(library, b"f", [], [b"2"], host) for _ in range(2)] == [2, 2]
+    assert len(host.lines) == 1
