@@ -89,6 +89,11 @@ end local r = {} for k in pairs(t) do r[#r + 1] = k end return r local t = {} fo
 t[i] = i end return t return loadstring('error("a")', 'name')()
 return tostring(setmetatable({}, {__tostring = function() return 'a' end}))
 return 1 +
+return {{pcall(error, 'a')}, {pcall(assert, false, 'a')}, {pcall(unpack, 1)}}
+local t = {f = unpack} t:f('x')
+local t = {} for i = 1, 257 do t[i] = {i} end return t
+local function f(a, b, c, ...) local x, y = ... a = ... return {a, b, c, x, y, ...} end return {f(), f(1, 2, 3, 4, 5, 6)}
+return {2^10, -2^2, 2^-1 * 4, 2^3^2, '2'^2, 17 % 2^3, 2^3 % 5}
 return missing
 x = 1
 """.strip().splitlines()
@@ -152,7 +157,8 @@ GRAMMAR = {
     "E": (
         "a;b;a;b;1;2;0.5;7;'3';t.x;#t;o;(...);E + E;E - E;E * E;(E / 4);(E % 3);(7 % E);(E .. E);"
         "(E .. E .. E);- E;(C and E or E);f(E, E);g(E, ...);select('#', E, f(...));t[1];#{E, ...};"
-        "(function(...) S return g(f(E, ...)) end)(E);tonumber((E))"
+        "(function(...) S return g(f(E, ...)) end)(E);tonumber((E));"
+        "(function(a, b, c, ...) S return tonumber(f(...)) end)(1, 2, 3, E)"
     ),
     "C": "a;t.y;a < b;a <= 3;E > E;E == E;not (C);C and C;C or C",
     "S": (

@@ -69,24 +69,10 @@ def test_exception_is_hidden_at_every_depth_of_the_stack():
             assert host.calls == [[b"after"]]
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "python",
-        "os",
-        "io",
-        "debug",
-        "package",
-        "require",
-        "dofile",
-        "loadfile",
-        "print",
-        "getfenv",
-        "setfenv",
-        "newproxy",
-        "_G['?charge']",
-    ],
-)
+ABSENT = "python os io debug package require dofile loadfile print getfenv setfenv newproxy"
+
+
+@pytest.mark.parametrize("name", [*ABSENT.split(), "_G['?charge']"])
 def test_global_is_absent(name):
     assert "nonexistent global variable" in run(f"return {name}").text
 
@@ -203,3 +189,43 @@ def test_library_forgets_its_variables():
     assert sandbox.inspect(library, host) == [Registered(b"f", b"counts", ("no-writes",))]
     assert [sandbox.run_function(library, b"f", [], [b"2"], host) for _ in range(2)] == [2, 2]
     assert len(host.lines) == 1
+
+
+@pytest.mark.parametrize("result", ["...", "1"])
+def test_missing_parameters_do_not_overrun_the_stack(result):
+    """Lua 5.1.5 itself corrupts its heap here (CVE-2014-5461)."""
+    names = ",".join(f"p{number}" for number in range(150))
+    function = f"local function f({names}, ...) return {result} end"
+    assert run(f"{function} for i = 1, 500 do coroutine.wrap(f)() end") is None
+
+
+def test_unpack_at_the_ends_of_integers():
+    assert run("return {unpack({}, 2147483647, 2147483647)}") == []
+    assert "too many results" in run("return unpack({}, -2147483648, 2147483647)").text
+
+
+@pytest.mark.parametrize("name", ["redis.call", "redis.acl_check_cmd"])
+def test_any_number_of_words_gives_a_reply(name):
+    script = f"""local t = {{}} for i = 1, ARGV[1] do t[i] = 'x' end
+        return {name}({"'x', " * 30} unpack(t))"""
+    for count in range(7960, 7976):
+        assert run(script, b"%d" % count, host=EchoHost(x=True)) == 1
+
+
+def test_python_is_called_at_any_depth_of_the_c_stack():
+    script = """local function f()
+        pcall(f) pcall(redis.call, 'x') pcall(redis.sha1hex, '') pcall(loadstring, '') end f()"""
+    assert run(script, host=EchoHost(x=[[1]])) is None
+
+
+def test_exception_is_not_lost_at_the_end_of_the_budget():
+    for rounds in range(0, 400, 2):
+        host = EchoHost(bug=KeyError())
+        host.steps = MAX_SCRIPT_STEPS - 120
+        with pytest.raises((KeyError, LimitError)) as raised:
+            run("for i = 1, ARGV[1] do end pcall(redis.call, 'bug')", b"%d" % rounds, host=host)
+        assert raised.type is (KeyError if host.calls else LimitError)
+
+
+def test_long_error_is_cut():
+    assert len(str(run("error(ARGV[1])", b"\xff" * 9000)).encode()) <= 8000

@@ -4,7 +4,7 @@ local globals, charge, caught = sandbox.globals, sandbox.charge, sandbox.caught
 local fail, bad_argument, spread = sandbox.fail, sandbox.bad_argument, sandbox.spread
 local type, select, rawget, pcall, tonumber = type, select, rawget, pcall, tonumber
 
-local MAX_INT, MAX_UNPACKED = 2147483647, 7997
+local MAX_INT, MAX_UNPACKED = 2147483646, 7997
 
 local function wrong_type(number, name, expected, ...)
   local found = select("#", ...) < number and "no value" or type((select(number, ...)))
@@ -182,6 +182,7 @@ local function after_pcall(succeeded, ...)
 end
 
 function globals.pcall(...)
+  if select("#", ...) == 0 then return false, "attempt to call a boolean value" end -- as Redis
   charge(select("#", ...))
   return after_pcall(pcall(...))
 end

@@ -20,6 +20,7 @@ BYTES_PER_UNIT: Final = 8
 ITEM_UNITS: Final = 50
 _TABLE_UNITS: Final = 250
 _DOUBLE_UNITS: Final = 300
+_MAX_LINE_BYTES: Final = 8000
 _LONG: Final = 2**63
 _EXACT: Final = 2**53
 _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
@@ -67,7 +68,9 @@ def _read_text(kind: bytes, text: bytes) -> Reply:
 
 
 def as_line(text: bytes) -> str:
-    return text.translate(_BLANKS).decode(errors="replace")
+    """Returns an error or a status as valid UTF-8, short enough for any client."""
+    line = text[:_MAX_LINE_BYTES].translate(_BLANKS).decode(errors="replace")
+    return line.encode()[:_MAX_LINE_BYTES].decode(errors="ignore")
 
 
 class Converter:

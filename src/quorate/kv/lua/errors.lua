@@ -6,30 +6,42 @@ local getinfo, running = debug.getinfo, coroutine.running
 local FRAME_UNITS, ERROR_UNITS = 80, 200
 local MAX_LEVEL = 4000
 
--- Describes a frame of the script's own code; the innermost is number 1.
+-- Describes a frame of the script's own code or of its `pcall`, and returns its level too. The
+-- innermost is number 1.
 function sandbox.frame(thread, number)
   for level = 0, MAX_LEVEL do
     charge(FRAME_UNITS + level / 8)
-    local frame = getinfo(thread, level, "Sl")
+    local frame = getinfo(thread, level, "Slf")
     if not frame then return nil end
-    if frame.currentline > 0 and frame.source ~= "=sandbox" then
-      if number == 1 then return frame end
+    local is_pcall = frame.func == sandbox.globals.pcall and thread == running()
+    if is_pcall or frame.currentline > 0 and frame.source ~= "=sandbox" then
+      if number == 1 then return not is_pcall and frame, level end
       number = number - 1
     end
   end
 end
 
-function sandbox.position(number)
-  local frame = sandbox.frame(running(), number)
+local function position_of(frame)
   return frame and frame.short_src .. ":" .. frame.currentline .. ": " or ""
+end
+
+function sandbox.position(number)
+  return position_of(sandbox.frame(running(), number))
 end
 
 function sandbox.fail(text)
   error(sandbox.position(1) .. text, 0)
 end
 
+-- As in Lua, the function has the name by which it was called, and `self` is not counted.
 function sandbox.bad_argument(number, name, text)
-  sandbox.fail("bad argument #" .. number .. " to '" .. name .. "' (" .. text .. ")")
+  local frame, level = sandbox.frame(running(), 1)
+  local called = frame and getinfo(level - 2, "n") or { name = "?" }
+  if called.name and called.name ~= "" then name = called.name end
+  if called.namewhat == "method" then number = number - 1 end
+  local problem = number == 0 and "calling '" .. name .. "' on bad self"
+    or "bad argument #" .. number .. " to '" .. name .. "'"
+  error(position_of(frame) .. problem .. " (" .. text .. ")", 0)
 end
 
 -- Takes each error that was caught. Returns it as a script may see it, unless the run must end.

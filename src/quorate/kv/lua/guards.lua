@@ -7,6 +7,7 @@ local guards = {
   builtins = sandbox.builtins,
   charge = charge,
   compare = sandbox.charge_comparison,
+  select = select,
   spread = sandbox.spread,
   store = sandbox.check_store,
   store_global = sandbox.refuse_write,

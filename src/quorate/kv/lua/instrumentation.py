@@ -12,6 +12,7 @@ from quorate.kv.lua.bytecode import Function, TooComplexError, Work, fields, ins
 _MAX_REGISTERS: Final = 250
 _FREE_REGISTERS: Final = 8
 _NEEDS_ARG_TABLE: Final = 4
+_SAFE_PARAMETERS: Final = 2
 _OBJECT_UNITS: Final = 12
 
 # At this price no function has 25,550 instructions, from which on SETLIST would take two words.
@@ -50,12 +51,13 @@ class _Rewriter:
         self._work = work
         self._scratch = function.registers
         self._registers = 0
-        self._reserve(2)
+        self._reserve(3)
+        self._moved_parameters = 0
         self._constants: dict[bytes | int, int] = {}
 
     def rewrite(self) -> None:
         function = self._function
-        code = self._on_entry()
+        code = self._move_parameters() + self._on_entry()
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
@@ -69,12 +71,11 @@ class _Rewriter:
                     added = self._before_open(index) if is_open else self._before(word)
                     self._work.spend(_ADDED_STEPS * len(added))
                     code += added
-                    lines += [function.lines[index]] * len(added)
                 was_open = is_open
             if opcode in _JUMPS:
                 jumps.append((len(code), index + 1 + (word >> op.WIDE_SHIFT) - op.JUMP_BIAS))
-            code.append(word)
-            lines.append(function.lines[index])
+            code += self._replace(word)
+            lines += [function.lines[index]] * (len(code) - len(lines))
         starts.append(len(code))
         for place, target in jumps:
             opcode, a, _, _ = fields(code[place])
@@ -82,6 +83,39 @@ class _Rewriter:
         function.code, function.lines = code, lines
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers
+
+    def _move_parameters(self) -> list[int]:
+        """Makes the named parameters of `function(a, b, c, ...)` the first values of `...`.
+
+        Lua 5.1.5 writes beyond its stack if many of them are missing (CVE-2014-5461).
+        """
+        function = self._function
+        uses_varargs = function.vararg_flags and not function.vararg_flags & _NEEDS_ARG_TABLE
+        if not uses_varargs or function.parameters <= _SAFE_PARAMETERS:
+            return []
+        self._moved_parameters, function.parameters = function.parameters, 0
+        return [instruction(op.VARARG, 0, self._moved_parameters + 1)]
+
+    def _replace(self, word: int) -> list[int]:
+        """Returns the instruction itself, unless it has to skip moved parameters."""
+        if not self._moved_parameters or word & op.OPCODE_MASK != op.VARARG:
+            return [word]
+        _, a, b, _ = fields(word)
+        is_single = b - 1 == 1  # then the registers above may be in use
+        base = self._scratch if is_single else a
+        code = [
+            *self._charge_varargs(),
+            wide(op.GETGLOBAL, base, self._constant(b"?select")),
+            wide(op.LOADK, base + 1, self._constant(self._moved_parameters + 1)),
+            instruction(op.VARARG, base + 2),
+            instruction(op.CALL, base, 0, b),
+        ]
+        self._work.spend(_ADDED_STEPS * len(code))
+        return [*code, instruction(op.MOVE, a, base)] if is_single else code
+
+    def _charge_varargs(self) -> list[int]:
+        copy = instruction(op.VARARG, self._scratch + 1)
+        return [self._guard(b"varargs"), copy, instruction(op.CALL, self._scratch, 0, 1)]
 
     def _on_entry(self) -> list[int]:
         """Pays for the frame, and for the table `arg` of Lua 5.0."""
@@ -104,8 +138,8 @@ class _Rewriter:
             return self._before_arithmetic(opcode, a, b, c)
         units = self._price(word)
         added = self._charge(units) if units else []
-        if opcode == op.NEWTABLE and _table_size(b) > _FREE_REGISTERS:
-            added += self._call_with(b"spread", _table_size(b))
+        if opcode == op.NEWTABLE and b + c > _FREE_REGISTERS:
+            added += self._call_with(b"spread", _table_size(b) + 2 * _table_size(c))
         return added
 
     def _before_arithmetic(self, opcode: int, a: int, b: int, c: int) -> list[int]:
@@ -146,14 +180,14 @@ class _Rewriter:
         units = self._price(code[end])
         added = self._charge(units) if units else []
         if code[start] & op.OPCODE_MASK == op.VARARG:
-            copy = instruction(op.VARARG, scratch + 1)
-            added += [self._guard(b"varargs"), copy, instruction(op.CALL, scratch, 0, 1)]
+            added += self._charge_varargs()
         opcode, a, b, _ = fields(code[end - 1])
         if opcode == op.TAILCALL:
             # A library function needs the frame of its caller, for the line of an error.
             added += [self._guard(b"builtins"), instruction(op.GETTABLE, scratch, scratch, a)]
+            arguments = [new for old in code[start : end - 1] for new in self._replace(old)]
             call = instruction(op.CALL, a, b)
-            added += self._if_result([*code[start : end - 1], call, code[end]])
+            added += self._if_result([*arguments, call, code[end]])
         elif opcode == op.CALL and code[end] & op.OPCODE_MASK == op.RETURN:
             added += self._call_with(b"pass_on", a - fields(code[end])[1])
         return added

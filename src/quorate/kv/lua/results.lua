@@ -16,7 +16,9 @@ end
 local function tagged(list, kind, value)
   charge(TAGGED_UNITS + (type(value) == "string" and 2 * #value or 0))
   local length = #list
-  list[length + 1], list[length + 2], list[length + 3] = true, kind, value
+  list[length + 1] = true -- one by one: only the array part of a table is traversed in order
+  list[length + 2] = kind
+  list[length + 3] = value
   return length + 3
 end
 

@@ -41,7 +41,7 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
 
 _RUN_UNITS: Final = 600
 _ARGUMENT_UNITS: Final = 20
-_MAX_CACHED_STEPS: Final = 2_000_000
+_MAX_CACHED_STEPS: Final = 4_000_000
 
 
 class Compiled(NamedTuple):

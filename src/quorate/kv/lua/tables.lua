@@ -62,7 +62,7 @@ function sandbox.next(target, key)
   local gap = run.widest + (run.removed[target] or 0)
   if gap <= FREE_GAP then return next(target, key) end
   run.last_keys = run.last_keys or {}
-  if key == nil or key ~= run.last_keys[target] then charge(gap / 4) end
+  if key == nil or key ~= run.last_keys[target] then charge(gap / 8) end
   local found, value = next(target, key)
   run.last_keys[target] = found
   if found == nil then return nil end
