@@ -77,26 +77,29 @@ return {xpcall(function() error('a') end, function(e) return e .. '!' end)}
 return {pcall(redis.call, 'incr', 'h')}
 return redis.pcall('incr', 'h')
 return {redis.call('echo', 1e15), redis.call('echo', 0.1), redis.call('echo', 1e30),
-redis.call('echo', -1/0)} local function f(n) if n == 0 then return 1 end return f(n - 1) end return
-f(30000) local function f(...) return arg.n end return f(1, 2)
+  redis.call('echo', -1/0)}
+local function f(n) if n == 0 then return 1 end return f(n - 1) end return f(30000)
+local function f(...) return arg.n end return f(1, 2)
 local f = coroutine.wrap(function(a) error(coroutine.yield(a)) end) f(1) f('x')
-local c = coroutine.create(function(...) return coroutine.yield(...) end) return
-{{coroutine.resume(c, 1)}, {coroutine.resume(c, 2)}, {coroutine.resume(c)}} coroutine.yield()
+local c = coroutine.create(function(...) return coroutine.yield(...) end)
+  return {{coroutine.resume(c, 1)}, {coroutine.resume(c, 2)}, {coroutine.resume(c)}}
+coroutine.yield()
 return coroutine.running() == nil
 return {'5%2^', "\"%2", [==[]]%2]==], 7 % -2, -7 % 2 * 3, 7 % (2) --[[ ' ]], 9 % 4}
 local t = {} for i = 1, 99 do t['k' .. i] = i t[i * 7] = i end for i = 1, 70 do t['k' .. i] = nil
-end local r = {} for k in pairs(t) do r[#r + 1] = k end return r local t = {} for i = 1, 3000 do
-t[i] = i end return t return loadstring('error("a")', 'name')()
+  end local r = {} for k in pairs(t) do r[#r + 1] = k end return r
+local t = {} for i = 1, 3000 do t[i] = i end return t
+return loadstring('error("a")', 'name')()
 return tostring(setmetatable({}, {__tostring = function() return 'a' end}))
 return 1 +
 return {{pcall(error, 'a')}, {pcall(assert, false, 'a')}, {pcall(unpack, 1)}}
 local t = {f = unpack} t:f('x')
 local t = {} for i = 1, 257 do t[i] = {i} end return t
-local function f(a, b, c, ...) local x, y = ... a = ... return {a, b, c, x, y, ...} end return {f(), f(1, 2, 3, 4, 5, 6)}
-return {2^10, -2^2, 2^-1 * 4, 2^3^2, '2'^2, 17 % 2^3, 2^3 % 5}
+local function f(a, b, c, ...) local x, y = ... a = ... return {a, b, c, x, y, ...} end return {f(),
+f(1, 2, 3, 4, 5, 6)} return {2^10, -2^2, 2^-1 * 4, 2^3^2, '2'^2, 17 % 2^3, 2^3 % 5}
 return missing
 x = 1
-""".strip().splitlines()
+""".strip().replace("\n  ", " ").splitlines()
 
 
 def test_scripts(redis):

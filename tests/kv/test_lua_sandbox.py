@@ -205,11 +205,11 @@ def test_unpack_at_the_ends_of_integers():
 
 
 @pytest.mark.parametrize("name", ["redis.call", "redis.acl_check_cmd"])
-def test_any_number_of_words_gives_a_reply(name):
+def test_number_of_words_has_a_limit(name):
     script = f"""local t = {{}} for i = 1, ARGV[1] do t[i] = 'x' end
         return {name}({"'x', " * 30} unpack(t))"""
-    for count in range(7960, 7976):
-        assert run(script, b"%d" % count, host=EchoHost(x=True)) == 1
+    assert run(script, b"7960", host=EchoHost(x=True)) == 1
+    assert "at most 7990 words" in run(script, b"7961").text
 
 
 def test_python_is_called_at_any_depth_of_the_c_stack():

@@ -5,6 +5,7 @@ local type, select, call = type, select, python.call
 
 local CALL_UNITS, WORD_UNITS, NUMBER_UNITS, LOG_UNITS = 500, 15, 100, 3000
 local MAX_TEXT = 65536
+local MAX_WORDS = 7990 -- lupa needs the rest of the 8,000 slots that a C function has
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
@@ -42,10 +43,14 @@ local function check_words(...)
     elseif kind == "number" then
       units = units + (word % 1 == 0 and word * word < 1e36 and NUMBER_UNITS or 5 * NUMBER_UNITS)
     else
+      charge(count)
       return failure("Lua redis lib command arguments must be strings or integers")
     end
   end
   charge(units)
+  if count > MAX_WORDS then
+    return failure("a command of a script has at most " .. MAX_WORDS .. " words: send it in parts")
+  end
   return count == 0 and failure("Please specify at least one argument for this redis lib call")
 end
 

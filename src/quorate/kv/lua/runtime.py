@@ -72,6 +72,7 @@ class Runtime:
         self._table = self._lua.table_from
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
+        self._raised: BaseException | None = None
         python = {**_HELPERS, b"call": self._call, b"may_call": self._may_call, b"log": self._log}
         python[b"seed"] = self._seed
         shared = {b"python": self._table(python), b"globals": self._table(), b"run": self._table()}
@@ -123,6 +124,9 @@ class Runtime:
             )
         finally:
             del self._host
+            raised, self._raised = self._raised, None
+        if raised is not None:
+            raise raised
         host.steps = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
         if limit is not None:
             raise LimitError(as_line(limit))
@@ -134,7 +138,12 @@ class Runtime:
         """Returns the price of a command, the kind of its reply (see `redis.lua`), and a value."""
         host = self._host
         host.steps = before = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
-        reply = host.call([each if isinstance(each, bytes) else word_of(each) for each in values])
+        words = [each if isinstance(each, bytes) else word_of(each) for each in values]
+        try:
+            reply = host.call(words)
+        except BaseException as error:  # the budget may end before Lua has passed it on
+            self._raised = error
+            raise
         units = (host.steps - before) * UNITS_PER_STEP
         if type(reply) is int:
             return units, None, float(reply)
