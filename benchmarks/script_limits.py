@@ -7,11 +7,10 @@ import contextlib
 import sys
 import time
 
-from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_host import SANDBOX, EchoHost, run
 from tests.kv.lua_hostile import ENDLESS, SOURCES, UNCOUNTED, run_hostile
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua.sandbox import shared_sandbox
 
 LIMITER = b"""
 local count = redis.call('incr', KEYS[1])
@@ -28,7 +27,7 @@ def seconds(script: str) -> float:
 
 
 def limiter_seconds(count: int = 1000) -> float:
-    sandbox, host = shared_sandbox(), EchoHost(incr=1, expire=1, ttl=60)
+    sandbox, host = SANDBOX, EchoHost(incr=1, expire=1, ttl=60)
     start = time.process_time()
     for _ in range(count):
         host.steps = 0

@@ -2,14 +2,16 @@
 
 import hashlib
 
-from quorate.kv.lua.sandbox import shared_sandbox
+from quorate.kv.lua.sandbox import Sandbox
+
+SANDBOX = Sandbox()
 
 
 class EchoHost:
     """Answers a command with the reply that is given for its name, or else with its last word."""
 
     def __init__(self, **replies):
-        self.steps = 0
+        self.steps = self.seed = 0
         self.replies = {name.encode(): reply for name, reply in replies.items()}
         self.calls = []
         self.lines = []
@@ -31,4 +33,4 @@ class EchoHost:
 def run(script, *arguments, host=None, sandbox=None):
     source = script.encode()
     sha = hashlib.sha1(source).hexdigest().encode()
-    return (sandbox or shared_sandbox()).run_script(source, sha, [], arguments, host or EchoHost())
+    return (sandbox or SANDBOX).run_script(source, sha, [], arguments, host or EchoHost())

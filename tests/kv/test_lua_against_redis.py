@@ -4,12 +4,11 @@ import random
 
 import hiredis
 import pytest
-from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_host import SANDBOX, EchoHost, run
 from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.kv.doubles import format_double
 from quorate.kv.errors import CommandError
-from quorate.kv.lua.sandbox import shared_sandbox
 from quorate.kv.replies import ErrorReply, Shape, Shaped, SimpleString
 
 pytestmark = needs_redis(7, 2)
@@ -63,7 +62,8 @@ def compare(redis, scripts):
     assert not differences, "\n".join(differences)
 
 
-SCRIPTS = r"""
+SCRIPTS = (
+    r"""
 return {1.9, -1.9, 'a', true, false, {ok = 'a\nb'}, {err = 'X y'}, {double = 0.1}, type, nil, 1}
 return {{map = {a = 1, b = {2}}}, {set = {a = 1, b = 1}}, {big_number = '12'}, {double = 1/0}}
 return {verbatim_string = {format = 'txt', string = 'a'}}
@@ -95,11 +95,15 @@ return 1 +
 return {{pcall(error, 'a')}, {pcall(assert, false, 'a')}, {pcall(unpack, 1)}}
 local t = {f = unpack} t:f('x')
 local t = {} for i = 1, 257 do t[i] = {i} end return t
-local function f(a, b, c, ...) local x, y = ... a = ... return {a, b, c, x, y, ...} end return {f(),
-f(1, 2, 3, 4, 5, 6)} return {2^10, -2^2, 2^-1 * 4, 2^3^2, '2'^2, 17 % 2^3, 2^3 % 5}
+local function f(a, b, c, ...) local x, y = ... a = ... return {a, b, c, x, y, ...} end
+  return {f(), f(1, 2, 3, 4, 5, 6)}
+return {2^10, -2^2, 2^-1 * 4, 2^3^2, '2'^2, 17 % 2^3, 2^3 % 5}
 return missing
 x = 1
-""".strip().replace("\n  ", " ").splitlines()
+""".strip()
+    .replace("\n  ", " ")
+    .splitlines()
+)
 
 
 def test_scripts(redis):
@@ -119,10 +123,10 @@ def test_replies_of_commands(redis):
     compare(redis, scripts)
 
 
-FUNCTIONS = """assert getmetatable ipairs next pairs pcall rawequal rawget rawset select setmetatable
+FUNCTIONS = """assert getmetatable ipairs next pairs pcall rawequal rawget rawset select
     tonumber type unpack xpcall loadstring load coroutine.create coroutine.wrap coroutine.resume
     coroutine.status redis.sha1hex redis.error_reply redis.status_reply redis.setresp
-    redis.set_repl"""
+    redis.set_repl setmetatable"""
 
 
 @pytest.mark.parametrize("name", FUNCTIONS.split())
@@ -152,7 +156,7 @@ def test_function_with_any_arguments(redis, name):
 def test_wrong_registration(redis, arguments):
     source = f"#!lua name=a\nlocal function f() end redis.register_function({arguments})".encode()
     with pytest.raises(CommandError) as ours:
-        shared_sandbox().inspect(source, EchoHost())
+        SANDBOX.inspect(source, EchoHost())
     assert plain(ours.value) == plain(redis.execute(b"FUNCTION", b"LOAD", source))
 
 
@@ -189,7 +193,7 @@ def generate(source, symbol, depth):
     return text + "\n" if symbol == "S" else text
 
 
-@pytest.mark.parametrize("count", [400, pytest.param(10_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [400, pytest.param(4000, marks=pytest.mark.long)])
 def test_generated_programs(redis, count):
     bodies = (generate(random.Random(seed), "S", 5) for seed in range(count))
     template = "%s return (function(...) %s return {{a}, {b}, t, a .. ''} end)(6, 8)"

@@ -10,13 +10,14 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from tests.kv.lua_host import SANDBOX
 from tests.kv.lua_library_calls import ELEMENTARY, SIGNATURES, any_number, generate, literal
 from tests.kv.lua_slow_calls import SLOW_CALLS
 from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.kv.lua.elementary import calculate
 from quorate.kv.lua.host import LimitError
-from quorate.kv.lua.sandbox import Sandbox, shared_sandbox
+from quorate.kv.lua.sandbox import Sandbox
 
 SHOW = b"""
 local function show(value)
@@ -41,7 +42,7 @@ return show_all(pcall(assert(loadstring(ARGV[1], "=call"))))
 def run(source, *arguments, seed=0):
     source = source if isinstance(source, bytes) else source.encode()
     host = SimpleNamespace(steps=0, seed=seed)
-    return shared_sandbox().run_script(source, b"sha", [], arguments, host)
+    return SANDBOX.run_script(source, b"sha", [], arguments, host)
 
 
 @pytest.fixture(scope="module")

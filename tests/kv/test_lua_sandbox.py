@@ -3,12 +3,12 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_host import SANDBOX, EchoHost, run
 from tests.kv.lua_hostile import ENDLESS, MIB, SOURCES, run_hostile
 
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError, Registered
-from quorate.kv.lua.sandbox import Sandbox, shared_sandbox
+from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.replies import ErrorReply
 
 
@@ -185,7 +185,7 @@ def test_library_forgets_its_variables():
         redis.log(1, 'loaded')
         redis.register_function{function_name = 'f', flags = {'No-Writes'}, description = 'counts',
           callback = function(keys, arguments) n = n + tonumber(arguments[1]) return n end}"""
-    sandbox, host = shared_sandbox(), EchoHost()
+    sandbox, host = SANDBOX, EchoHost()
     assert sandbox.inspect(library, host) == [Registered(b"f", b"counts", ("no-writes",))]
     assert [sandbox.run_function(library, b"f", [], [b"2"], host) for _ in range(2)] == [2, 2]
     assert len(host.lines) == 1

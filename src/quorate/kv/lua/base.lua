@@ -2,26 +2,23 @@
 local sandbox = ...
 local globals, charge, caught = sandbox.globals, sandbox.charge, sandbox.caught
 local fail, bad_argument, spread = sandbox.fail, sandbox.bad_argument, sandbox.spread
+local arguments = sandbox.arguments
 local type, select, rawget, pcall, tonumber = type, select, rawget, pcall, tonumber
 
-local MAX_INT, MAX_UNPACKED = 2147483646, 7997
+local MAX_INT, MAX_UNPACKED = 2147483647, 7997
 
 local function wrong_type(number, name, expected, ...)
-  local found = select("#", ...) < number and "no value" or type((select(number, ...)))
-  bad_argument(number, name, expected .. " expected, got " .. found)
+  arguments.check(expected, (select(number, ...)), number, name, select("#", ...))
 end
 
 local function check_count(number, name, ...)
   if select("#", ...) < number then bad_argument(number, name, "value expected") end
 end
 
--- C leaves it to the processor what becomes of a number that is too large for an integer.
 local function integer(number, name, default, ...)
   local value = select(number, ...)
   if value == nil and default then return default end
-  value = sandbox.number(value) or wrong_type(number, name, "number", ...)
-  if value ~= value then return 0 end
-  return (math.modf(math.max(-MAX_INT, math.min(value, MAX_INT))))
+  return (arguments.int(value, number, name, select("#", ...)))
 end
 
 local function counted(...)
@@ -91,7 +88,7 @@ function globals.unpack(...)
   local first, last = integer(2, "unpack", 1, ...), integer(3, "unpack", #list, ...)
   if last - first >= MAX_UNPACKED then fail("too many results to unpack") end
   spread(last - first + 1)
-  return unpack(list, first, last)
+  return unpack(list, first, math.min(last, MAX_INT - 1)) -- its counter must not overflow
 end
 
 function globals.tonumber(...)
@@ -245,5 +242,3 @@ function globals.coroutine.yield(...)
   if not running() then error("attempt to yield across metamethod/C-call boundary", 0) end
   return coroutine.yield(...)
 end
-
-sandbox.wrong_type = wrong_type

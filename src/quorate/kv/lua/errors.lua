@@ -38,8 +38,9 @@ function sandbox.bad_argument(number, name, text)
   local frame, level = sandbox.frame(running(), 1)
   local called = frame and getinfo(level - 2, "n") or { name = "?" }
   if called.name and called.name ~= "" then name = called.name end
-  if called.namewhat == "method" then number = number - 1 end
-  local problem = number == 0 and "calling '" .. name .. "' on bad self"
+  local is_method = called.namewhat == "method"
+  if is_method then number = number - 1 end
+  local problem = is_method and number == 0 and "calling '" .. name .. "' on bad self"
     or "bad argument #" .. number .. " to '" .. name .. "'"
   error(position_of(frame) .. problem .. " (" .. text .. ")", 0)
 end

@@ -25,7 +25,10 @@ end
 
 -- These two return the result, or leave a metamethod or an error to the instruction.
 function guards.power(base, exponent)
-  if base == "?same" then return exponent end
+  if base == "?same" then -- see `compiler.py`
+    return exponent
+      or sandbox.fail("attempt to perform arithmetic on a " .. type(exponent) .. " value")
+  end
   base, exponent = number(base), number(exponent)
   return base and exponent and sandbox.globals.math.pow(base, exponent)
 end

@@ -33,8 +33,7 @@ end
 local function text_argument(number, name, default, ...)
   local value = select(number, ...)
   if value == nil then value = default end
-  if type(value) == "number" then return sandbox.text(value) end
-  return type(value) == "string" and value or sandbox.wrong_type(number, name, "string", ...)
+  return (sandbox.arguments.string(value, number, name, select("#", ...)))
 end
 
 function globals.loadstring(...)
@@ -44,7 +43,7 @@ end
 
 function globals.load(...)
   local read, name, pieces = ..., text_argument(2, "load", "=(load)", ...), {}
-  if type(read) ~= "function" then sandbox.wrong_type(1, "load", "function", ...) end
+  sandbox.arguments.check("function", read, 1, "load", select("#", ...))
   while true do
     local succeeded, piece = pcall(read)
     if not succeeded then return nil, sandbox.caught(piece) end

@@ -20,9 +20,9 @@ from quorate.kv.lua.conversion import (
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, UNITS_PER_STEP, Host, LimitError
 from quorate.kv.replies import OK, ErrorReply, Reply
 
-_CORE: Final = ("budget", "errors", "values", "tables", "guards", "base", "loading")
+_CORE: Final = ("budget", "errors", "values", "arguments", "tables", "guards", "base", "loading")
 _LIBRARIES: Final = (
-    *("arguments", "bytes", "patterns", "format", "json_encoder", "json_decoder"),
+    *("bytes", "patterns", "format", "json_encoder", "json_decoder"),
     *("string", "table", "math", "bit", "struct", "cjson", "cmsgpack"),
 )
 _INTERFACE: Final = ("redis", "registration", "results")

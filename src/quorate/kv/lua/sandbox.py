@@ -1,6 +1,5 @@
 """Runs scripts and functions. A first line `#!...` of a source is skipped."""
 
-import functools
 from collections.abc import Sequence
 from typing import Any
 
@@ -79,9 +78,3 @@ class Sandbox:
             return self._idle.pop()
         except IndexError:
             return Runtime()
-
-
-@functools.cache
-def shared_sandbox() -> Sandbox:
-    """Returns the sandbox of this process."""
-    return Sandbox()
