@@ -2,6 +2,7 @@
 
 _LONG = "('a'):rep(1000):rep(100)"
 _LIST = "{} for i = 1, 3000 do x[i] = i * 7919 % 3001 end"
+_EMPTIED = "{} for i = 1, 9000 do x[i] = 1 end for _ = 1, 9000 do table.remove(x) end"
 _HOLES = "{1, 2, 3, 4, [5]=1, " + ", ".join(f"[{5 << shift}]=1" for shift in range(1, 24)) + "}"
 
 _CALLS = {
@@ -44,6 +45,10 @@ _CALLS = {
     "sort by C": (_LIST, "table.sort(x, rawequal)"),
     "sort long": ("('\\0'):rep(1e5)", "table.sort({x, x, x})"),
     "maxn": (_LIST, "table.maxn(x)"),
+    "maxn emptied": (_EMPTIED, "table.maxn(x)"),
+    "foreach emptied": (_EMPTIED, "table.foreach(x, type)"),
+    "encode emptied": (_EMPTIED, "cjson.encode(x)"),
+    "pack emptied": (_EMPTIED, "cmsgpack.pack(x)"),
     "fmod": ("1.7e308", "math.fmod(x, 1.5e-323)"),
     "pow": ("1.2345", "math.pow(x, 77.7)"),
     "pow exact": ("1.2345e-300", "math.pow(x, 64)"),

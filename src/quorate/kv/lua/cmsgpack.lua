@@ -4,7 +4,7 @@ local sandbox = ...
 local arguments, bytes = sandbox.arguments, sandbox.bytes
 local charge, fail = sandbox.charge, sandbox.fail
 local from_word, to_integer = bytes.from_word, bytes.to_integer
-local byte, char, sub, next, select, type = string.byte, string.char, string.sub, next, select, type
+local byte, char, sub, select, type = string.byte, string.char, string.sub, select, type
 
 local MAX_PACK_DEPTH = 16 -- deeper tables are packed as nil
 local MAX_UNPACK_DEPTH = 1000
@@ -45,7 +45,7 @@ end
 -- Returns the number of entries, and whether their keys are the numbers from 1 on.
 local function measure(entries)
   local count, highest = 0, 0
-  for key in next, entries do
+  for key in sandbox.traverse(entries) do
     count = count + 1
     if highest then
       if key == count or type(key) == "number" and key > 0 and key % 1 == 0 then
@@ -77,7 +77,7 @@ local function write(value, pieces, at, depth)
     if is_array then
       for index = 1, count do at = write(value[index], pieces, at, depth) end
     else
-      for key, entry in next, value do
+      for key, entry in sandbox.traverse(value) do
         at = write(entry, pieces, write(key, pieces, at, depth), depth)
       end
     end
@@ -152,6 +152,7 @@ local function read(data, at, depth)
       if key == nil then error("table index is nil", 0) end
       if key ~= key then error("table index is NaN", 0) end
       sandbox.check_key(key)
+      if value == nil then sandbox.note_removal(entries) end
       entries[key] = value
     end
   end

@@ -3,7 +3,7 @@
 local sandbox = ...
 local charge, fail, null, join = sandbox.charge, sandbox.fail, sandbox.null, sandbox.bytes.join
 local format, gsub, match, sub = string.format, string.gsub, string.match, string.sub
-local next, rawget, type, huge = next, rawget, type, math.huge
+local rawget, type, huge = rawget, type, math.huge
 
 local MAX_DEPTH = 1000 -- whatever the settings say
 local ESCAPE_STEP = 1024 -- bytes that are escaped between two charges
@@ -55,7 +55,7 @@ end
 -- Returns 0 for a table that is written as an object.
 local function array_size(entries, settings)
   local count, highest = 0, 0
-  for key in next, entries do
+  for key in sandbox.traverse(entries) do
     count = count + 1
     if key ~= count and (type(key) ~= "number" or key < 1 or key % 1 ~= 0) then return 0 end
     if key > highest then highest = key end
@@ -91,7 +91,7 @@ function sandbox.encode_json(document, settings)
         end
         pieces[start], pieces[at] = "[", "]"
       else
-        for key, entry in next, value do
+        for key, entry in sandbox.traverse(value) do
           local text = keys[key]
           if not text then
             text = key_text(key, settings)

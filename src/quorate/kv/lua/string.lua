@@ -131,7 +131,7 @@ local function iterate(name, count, text, source)
 end
 
 for _, name in ipairs({ "gmatch", "gfind" }) do
-  library[name] = function(...) return iterate(name, select("#", ...), ...) end
+  library[name] = function(...) return (iterate(name, select("#", ...), ...)) end
 end
 
 -- Returns the texts and the numbers of captures that a replacement consists of.

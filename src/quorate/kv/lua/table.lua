@@ -4,7 +4,7 @@ local sandbox = ...
 local arguments, charge, fail = sandbox.arguments, sandbox.charge, sandbox.fail
 local check, to_int, check_writable = arguments.check, arguments.int, sandbox.check_writable
 local concat, insert, remove = table.concat, table.insert, table.remove
-local next, rawget, rawset, select, type = next, rawget, rawset, select, type
+local rawget, rawset, select, type = rawget, rawset, select, type
 
 local HOLE_PRICE = 30
 local BAD_ORDER = "invalid order function for sorting"
@@ -56,6 +56,7 @@ function library.insert(...)
     position = to_int(position, 2, "insert", count)
     check_writable(list)
     pay_for_moves(list, position)
+    if value == nil then sandbox.note_removal(list) end
     insert(list, position, value)
   else
     fail("wrong number of arguments to 'insert'")
@@ -70,6 +71,7 @@ function library.remove(...)
   if position < 1 or position > size then return end
   check_writable(list)
   pay_for_moves(list, position)
+  sandbox.note_removal(list)
   return remove(list, position)
 end
 
@@ -106,7 +108,7 @@ end
 function library.maxn(...)
   check("table", ..., 1, "maxn", select("#", ...))
   local highest = 0
-  for key in next, (...) do
+  for key in sandbox.traverse(...) do
     if type(key) == "number" and key > highest then highest = key end
   end
   return highest
@@ -116,7 +118,7 @@ function library.foreach(...)
   local count, entries, visit = select("#", ...), ...
   check("table", entries, 1, "foreach", count)
   check("function", visit, 2, "foreach", count)
-  for key, value in next, entries do
+  for key, value in sandbox.next, entries do
     local result = visit(key, value)
     if result ~= nil then return result end
   end

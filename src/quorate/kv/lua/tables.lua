@@ -69,6 +69,14 @@ function sandbox.next(target, key)
   return found, value
 end
 
+-- Like `pairs`, for a whole traversal during which no code of the script runs.
+function sandbox.traverse(target)
+  local run = sandbox.run
+  local gap = run.widest + (run.removed[target] or 0)
+  if gap > FREE_GAP then charge(gap / 8) end
+  return next, target
+end
+
 function sandbox.check_store(target, key, value)
   if frozen[target] then sandbox.refuse_write() end
   if BY_ADDRESS[type(key)] then sandbox.check_key(key) end
