@@ -37,6 +37,7 @@ nav:
   - Reference:
       - Commands: cli.md
       - Python client: clerk.md
+      - redis-py: redis-py.md
       - Your own state machine: embed.md
       - Client protocol: protocol.md
       - Commands on data: commands.md

@@ -13,10 +13,14 @@ its outcome is known, and the write is still executed only once:
 `Transaction` and `AsyncTransaction` are what their transactions read and write with.
 `ClerkSettings` holds their limits and timeouts. The exceptions are what their calls can raise.
 
+`Redis` and `quorate.asyncio.Redis` give the same promise with the methods of redis-py. They need
+that package, so `import *` leaves them out.
+
 `ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has what
 such a machine is made of, and `quorate.raft` the algorithm alone.
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from quorate import compilation  # noqa: F401 - first: chooses how the other modules are loaded
@@ -93,6 +97,7 @@ __all__ = [
 __version__: str
 
 if TYPE_CHECKING:
+    from quorate.runtime.redis_py.blocking import Redis as Redis
     from quorate.runtime.replicated_machine import ReplicatedMachine
 else:  # a type checker would otherwise accept any name as an attribute
 
@@ -106,4 +111,10 @@ else:  # a type checker would otherwise accept any name as an attribute
             from quorate.runtime.replicated_machine import ReplicatedMachine  # noqa: PLC0415
 
             return ReplicatedMachine
+        if name == "Redis":
+            from quorate.runtime.redis_py.blocking import Redis  # noqa: PLC0415
+
+            return Redis
+        if name == "asyncio":  # as `redis.asyncio` after `import redis`
+            return import_module("quorate.asyncio")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -126,6 +126,7 @@ def test_every_command_is_tested():
     # In the modules on levels, members, server commands, servers, snapshots, transactions.
     elsewhere = {"DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK"}
+    elsewhere |= {"QUORATE.BATCH", "QUORATE.CLUSTER", "QUORATE.OPEN", "QUORATE.WATCH"}
     elsewhere |= {
         "QUORATE.EXEC",
         "QUORATE.READ",

@@ -226,6 +226,8 @@ def test_info_matches_status(cluster, words):
         "Stats": {
             "total_connections_received": "1",
             "total_commands_processed": "1",
+            "disconnects_during_write": "0",
+            "resent_writes": "may-execute-twice-without-session",
             **{f"acl_access_denied_{reason}": "0" for reason in ("auth", "cmd", "key")},
         },
         "Persistence": {

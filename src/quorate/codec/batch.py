@@ -56,6 +56,7 @@ class OpenSession(
 
     Attributes:
         owner: for a client's session, the id of its user with a minus sign; 0 for `default`. The
+            bits above the lowest 32 of that id may hold a token that the client has chosen. The
             session in which a node executes the writes of its plain connections has a positive
             number made from the node and its data directory. Each node has at most one session,
             and it is *ordered*: its writes take effect in the order of their numbers, without gaps.

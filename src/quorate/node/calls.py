@@ -1,4 +1,4 @@
-"""Calls on clients' own sessions, `ONCE` and `QUORATE.SESSION`: one operation each.
+"""Calls on clients' own sessions, such as `ONCE` and `QUORATE.SESSION`: one operation each.
 
 A call is submitted again until its outcome is known or its time is over. That is safe: `ONCE`
 executes a number at most once, and a session that was opened twice expires unused.
@@ -24,7 +24,7 @@ from quorate.kv.writes import other_encoding
 from quorate.node.connection import Slot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests import Call
-from quorate.node.results import UNKNOWN, encode_call_result
+from quorate.node.results import UNKNOWN, encode_batch_result, encode_call_result
 from quorate.replica.outcomes import Completed
 
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
@@ -37,16 +37,18 @@ class PendingCall:
         slot: gets the reply.
         operation: to submit.
         has_two_encodings: see `Call`; False once both were tried.
+        batch_errors: see `Call`.
         submissions: how many submissions may have put it into a log.
         ticket: of the submission under way; 0 if there is none.
     """
 
-    __slots__ = ("has_two_encodings", "operation", "slot", "submissions", "ticket")
+    __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
 
     def __init__(self, slot: Slot, call: Call) -> None:
         self.slot = slot
         self.operation = call.operation
         self.has_two_encodings = call.has_two_encodings
+        self.batch_errors = call.batch_errors
         self.submissions = 0
         self.ticket = 0
 
@@ -98,7 +100,10 @@ class Calls:
             self._submit_again(call)
             return
         in_doubt = call.submissions > 1 and _describes_one_submission(outcome.result)
-        reply = encode_call_result(outcome.result, call.slot.protocol)
+        if call.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
+            reply = encode_batch_result(outcome.result, call.batch_errors, call.slot.protocol)
+        else:
+            reply = encode_call_result(outcome.result, call.slot.protocol)
         self._settle(call, UNKNOWN if in_doubt else reply)
 
     def not_proposed(self, ticket: int, now: int) -> None:

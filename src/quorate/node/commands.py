@@ -29,6 +29,9 @@ from quorate.wire.resp_limits import RefusedRequest
 
 Arguments = list[bytes]
 
+BATCHES_LEVEL = 6
+MAX_TOKEN = 2**31 - 1
+
 CONNECTION = Family("connection")
 CONNECTION.add("AUTH [username] password", "noscript fast no_auth", "Logs in.")
 CONNECTION.add(
@@ -111,6 +114,22 @@ QUORATE.add(
     "Asks another member a command.",
 )
 QUORATE.add(
+    "QUORATE.BATCH session token seq length command [argument ...]",
+    "write",
+    "Commands of a session, in order and each at most once.",
+    level=BATCHES_LEVEL,
+)
+QUORATE.add(
+    "QUORATE.CLUSTER", "loading stale", "The cluster's id and its servers.", level=BATCHES_LEVEL
+)
+QUORATE.add("QUORATE.OPEN token", "write", "Opens a session for batches.", level=BATCHES_LEVEL)
+QUORATE.add(
+    "QUORATE.WATCH key [key ...]",
+    "readonly",
+    "What QUORATE.EXEC needs to watch keys of any type.",
+    level=BATCHES_LEVEL,
+)
+QUORATE.add(
     "QUORATE.EXEC watched [argument ...]",
     "write",
     "Commands that take effect together, if no watched key has changed.",
@@ -155,6 +174,13 @@ COMMANDS: dict[bytes, Command] = dict(
 
 _REPLACED = {name: SERVER.commands[name] for name in SERVER.commands.keys() & catalogue.COMMANDS}
 """What clusters have that do not have the command on the data yet."""
+
+INTERNAL_READS = {
+    "quorate.read": INTERNAL.commands[b"GET"],
+    "quorate.type": INTERNAL.commands[b"TYPE"],
+    "quorate.watch": INTERNAL.commands[b"WATCH"],
+}
+"""What executes these commands, and stands for them in permissions."""
 
 _PASSED_ON = {"quorate.level", "quorate.member", "quorate.status"}
 _MAX_NUMBER = 2**63 - 1
@@ -276,17 +302,19 @@ class Parser:
             case "config" if (size_limit := parse_max_memory(words, self.level)) is not None:
                 return Write(encode_request(SetMaxMemory(state.user, size_limit)))
             case "quorate.session":
-                return Call(OpenSession(_session_owner(state)))
+                return Call(OpenSession(session_owner(state)))
+            case "quorate.open":
+                return Call(OpenSession(session_owner(state, words[1])))
             case "quorate.ask":
                 return self._ask(words, state)
             case "quorate.exec":
                 return Write(*self._transaction(words, state))
-            case "quorate.read" | "quorate.type":
+            case "quorate.read" | "quorate.type" | "quorate.watch":
                 self._check_sizes(command, words)
                 database = state.chosen_database(databases_at(self.level))
                 return Read(
                     Query(
-                        INTERNAL.commands[b"GET" if command.name == "quorate.read" else b"TYPE"],
+                        INTERNAL_READS[command.name],
                         words,
                         database,
                         self._max_reply_bytes,
@@ -370,12 +398,12 @@ class Parser:
         watched: list[Watched] = []
         calls: list[tuple[int, Arguments]] = []
         try:
-            for _ in range(_number(next(rest), "watched", least=0)):
-                index = _number(next(rest), "index", least=0)
-                existed = _number(next(rest), "existed", least=0) > 0
+            for _ in range(parse_number(next(rest), "watched", least=0)):
+                index = parse_number(next(rest), "index", least=0)
+                existed = parse_number(next(rest), "existed", least=0) > 0
                 watched.append(Watched(database or 0, next(rest), index, existed))
             for length in rest:
-                count = _number(length, "the number of words", least=1)
+                count = parse_number(length, "the number of words", least=1)
                 calls.append((database or 0, [next(rest) for _ in range(min(count, len(words)))]))
         except StopIteration:
             raise CommandError("QUORATE.EXEC ends in the middle of a command") from None
@@ -413,9 +441,9 @@ class Parser:
 
     def _once(self, words: Arguments, state: ConnectionState, size: int) -> Call:
         database = state.chosen_database(databases_at(self.level))
-        session = _number(words[1], "session", least=1)
-        seq = _number(words[2], "seq", least=1)
-        acked = _number(words[3], "acked", least=0)
+        session = parse_number(words[1], "session", least=1)
+        seq = parse_number(words[2], "seq", least=1)
+        acked = parse_number(words[3], "acked", least=0)
         write = words[4:]
         command = find_command(write, self.level)
         if command.name == "quorate.exec":
@@ -429,13 +457,13 @@ class Parser:
             raise CommandError(f"ONCE takes a write command; '{printable(words[4])}' is none")
         if seq <= acked and self.level >= USERS_LEVEL:
             encoded, returned = b"", None  # never executed, and not checked for permissions
-        submission = Submission(session, acked, seq, (encoded,), _session_owner(state))
+        submission = Submission(session, acked, seq, (encoded,), session_owner(state))
         return Call(
             submission, returned, state.login is not None and state.login.user == DEFAULT_ID
         )
 
     def _ask(self, words: Arguments, state: ConnectionState) -> Question:
-        member = _number(words[1], "member", least=1)
+        member = parse_number(words[1], "member", least=1)
         question = words[2:]
         command = find_command(question, self.level)
         command.syntax.check_length(question)
@@ -448,9 +476,12 @@ class Parser:
         return Question(member, tuple(words[2:]), login)
 
 
-def _session_owner(state: ConnectionState) -> int:
-    """Returns `OpenSession.owner` for the user of a connection."""
-    return -int(state.user) if state.user else 0
+def session_owner(state: ConnectionState, token: bytes | None = None) -> int:
+    """Returns `OpenSession.owner` for the user of a connection, and the token of `QUORATE.OPEN`."""
+    user = int(state.user) if state.user else 0
+    if token is None:
+        return -user
+    return -(parse_number(token, "token", least=1, most=MAX_TOKEN) << 32 | user)
 
 
 def _length_of_returned(command: Command, words: Arguments, database: int) -> Query | None:
@@ -459,8 +490,8 @@ def _length_of_returned(command: Command, words: Arguments, database: int) -> Qu
     return None if key is None else read(b"STRLEN", key, database=database)
 
 
-def _number(argument: bytes, what: str, *, least: int) -> int:
+def parse_number(argument: bytes, what: str, *, least: int, most: int = _MAX_NUMBER) -> int:
     text = argument[:20]
-    if not text.isdigit() or not least <= int(text) <= _MAX_NUMBER or len(argument) > 19:
-        raise CommandError(f"{what} is not a whole number from {least} to {_MAX_NUMBER}")
+    if not text.isdigit() or not least <= int(text) <= most or len(argument) > 19:
+        raise CommandError(f"{what} is not a whole number from {least} to {most}")
     return int(text)

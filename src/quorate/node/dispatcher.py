@@ -12,6 +12,7 @@ from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.acl_command import change_users
 from quorate.node.audit import audit_lines
+from quorate.node.batches import parse_batch
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
 from quorate.node.connection import Connection
@@ -25,7 +26,8 @@ from quorate.node.logins import MAX_LOGIN_BYTES
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
 from quorate.node.request_sizes import pending_bytes
-from quorate.node.requests import Request
+from quorate.node.requests import Request, Write
+from quorate.node.retry_notice import RetryNotice
 from quorate.node.transactions import QUEUED, Queue
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error
@@ -38,6 +40,7 @@ class Dispatcher:
 
     Attributes:
         killed: the ids of connections that the gateway has to end at once.
+        retry_notice: for the log.
     """
 
     def __init__(
@@ -53,6 +56,7 @@ class Dispatcher:
         connections: dict[int, Connection],
     ) -> None:
         self.killed: list[int] = []
+        self.retry_notice = RetryNotice()
         self._replica = replica
         self._commands = commands
         self._logins = commands.logins
@@ -78,9 +82,12 @@ class Dispatcher:
         if self._audit:
             ready.audit, self._audit = (*ready.audit, *self._audit), []
 
-    def forget(self, connection_id: int) -> None:
-        """Drops the local part of a transaction, because its client has disconnected."""
-        self._local_calls.pop(connection_id, None)
+    def forget(self, connection: Connection) -> None:
+        """Drops the local part of a disconnected client's transaction, and notes a lost reply."""
+        self._local_calls.pop(connection.id, None)
+        if connection.running[Write] and not connection.state.muted_requests:
+            self._commands.statistics.disconnects_during_write += 1
+            self._audit += self.retry_notice.reply_lost(connection.addresses[0])
 
     def read_requests(self, connection: Connection, now: int) -> None:
         """Handles parsed requests, as many as the connection's limits allow."""
@@ -129,31 +136,47 @@ class Dispatcher:
                 return
         size = pending_bytes(arguments)
         request = self._parser.parse(command, arguments, state, size)
-        is_watch = False
         if request is None and command.name in {"exec", "watch"}:
             size += state.transactions.size
-            is_watch = command.name == "watch"
             request = (
                 self._watch(arguments, state)
-                if is_watch
+                if command.name == "watch"
                 else state.transactions.take_write(state.user)
             )
             if request is not None and queue is not None and queue.has_local_part:
                 self._add_with_local_part(connection, request, queue, size=size, now=now)
                 return
+        elif request is None and command.name == "quorate.batch":
+            check = partial(self._guard.check, connection, now=now)
+            request = parse_batch(arguments, state, self._parser, check)
         if request is not None:
-            if request.returned is not None:
-                size += self._length(request.returned)
-            self._pending.add(connection, request, size=size, now=now)
-            if is_watch:  # what it finds belongs to the `EXEC` behind it
+            self._add(connection, command, arguments, request, size=size, now=now)
+        else:
+            connection.answer(self._execute_local(command, arguments, connection, now))
+
+    def _add(
+        self,
+        connection: Connection,
+        command: Command,
+        arguments: list[bytes],
+        request: Request,
+        *,
+        size: int,
+        now: int,
+    ) -> None:
+        """Begins a request that needs other servers."""
+        if now < self.retry_notice.until and isinstance(request, Write):
+            self._audit += self.retry_notice.write_arrived(connection.addresses[0])
+        if request.returned is not None:
+            size += self._length(request.returned)
+        self._pending.add(connection, request, size=size, now=now)
+        if command.name == "watch":  # what it finds belongs to the `EXEC` behind it
+            connection.awaited = connection.last_slot
+        elif command.run is None and "admin" in command.flags:
+            self._audit += audit_lines(connection, command, arguments)
+            if command.name == "config":  # the client has to see its own change
                 connection.awaited = connection.last_slot
-            elif command.run is None and "admin" in command.flags:
-                self._audit += audit_lines(connection, command, arguments)
-                if command.name == "config":  # the client has to see its own change
-                    connection.awaited = connection.last_slot
-                    connection.clearance.asked_for = connection.clearance.present_for = 0
-            return
-        connection.answer(self._execute_local(command, arguments, connection, now))
+                connection.clearance.asked_for = connection.clearance.present_for = 0
 
     def _execute_local(
         self, command: Command, arguments: list[bytes], connection: Connection, now: int

@@ -143,7 +143,7 @@ class Gateway:
         if connection is not None:
             self._active.pop(connection_id, None)
             self._wanting_room.pop(connection_id, None)
-            self._dispatcher.forget(connection_id)
+            self._dispatcher.forget(connection)
             self._login_watch.forget(connection_id)
             self._holds.forget(connection)
             self._pending.forget(connection)
@@ -169,6 +169,10 @@ class Gateway:
             connection.is_writable = not size
             if connection.is_writable:
                 self._active[connection_id] = connection
+
+    def restarted(self, now: int) -> None:
+        """Notes that the node has run before, so that clients may send their writes again."""
+        self._dispatcher.retry_notice.restarted(now)
 
     def leave(self) -> None:
         """Gives no request more time from now on, because the node is about to end."""

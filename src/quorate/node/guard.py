@@ -19,6 +19,7 @@ from quorate.kv.users import (
     User,
 )
 from quorate.node.acl_command import CHANGES, LOOKS
+from quorate.node.batches import calls_of, find_batched
 from quorate.node.commands import Arguments, Parser
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ConnectionState
@@ -44,7 +45,16 @@ _SECOND_US = 1_000_000
 _ABOUT_USERS = frozenset({"acl", "auth", "hello"})
 _OF_REPLICATED_STATE = _ABOUT_USERS | {"config"}
 _OF_THE_CLUSTER = frozenset(
-    {"exec", "once", "quorate.exec", "quorate.read", "quorate.session", "quorate.type", "watch"}
+    {
+        "exec",
+        "once",
+        "quorate.exec",
+        "quorate.read",
+        "quorate.session",
+        "quorate.type",
+        "quorate.watch",
+        "watch",
+    }
 )
 
 
@@ -113,7 +123,11 @@ class Guard:
                 or (name == "config|set" and sets_max_memory(words, self._parser.level))
             )
             is_of_cluster = is_write or command.run is not None or name in _OF_THE_CLUSTER
-            is_doubtful = denial is not None or not is_final
+            is_doubtful = (
+                denial is not None
+                or not is_final
+                or (name == "quorate.batch" and self._denies_part(connection, words))
+            )
             needs_users = (
                 name in CHANGES
                 or name in LOOKS
@@ -207,6 +221,16 @@ class Guard:
         except (NoLoginError, DeniedError) as denial:
             return denial
         return None
+
+    def _denies_part(self, connection: Connection, batch: Arguments) -> bool:
+        """Whether the known users may forbid a command of a batch; `parse_batch` refuses it."""
+        try:
+            return any(
+                self._denial(connection, find_batched(call, self._parser.level), call) is not None
+                for call in calls_of(batch)
+            )
+        except CommandError:
+            return True
 
     def _noted(self, denial: CommandError, connection: Connection, now: int) -> CommandError:
         if isinstance(denial, DeniedError):

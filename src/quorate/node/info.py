@@ -45,6 +45,8 @@ def describe(
         "Stats": {
             "total_connections_received": statistics.connections,
             "total_commands_processed": statistics.commands,
+            "disconnects_during_write": statistics.disconnects_during_write,
+            "resent_writes": "may-execute-twice-without-session",
             "acl_access_denied_auth": statistics.denials["auth"],
             "acl_access_denied_cmd": statistics.denials["command"],
             "acl_access_denied_key": statistics.denials["key"],

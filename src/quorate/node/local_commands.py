@@ -134,6 +134,8 @@ class LocalCommands:
                 return leader_address
             case "quorate.servers":
                 return self._overview.servers
+            case "quorate.cluster":
+                return (self._overview.info.cluster_id, *self._overview.servers)
             case "quorate.status":
                 return msgspec.json.encode(self._look(connections).status)
             case "quorate.snapshot":

@@ -135,6 +135,8 @@ class Node:
             settings.limits,
         )
         self.gateway.level = self.level.for_clients
+        if self.raft.current_term > 0:
+            self.gateway.restarted(now)
         self._is_leaving = False
         self._was_removed = False
         self._hopeless_at: int | None = None

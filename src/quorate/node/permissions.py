@@ -3,25 +3,28 @@
 from quorate.kv import transactions
 from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
-from quorate.kv.keys import INTERNAL
 from quorate.kv.selectors import UNKNOWN_NAME, RuleError
 from quorate.kv.users import User
-from quorate.node.commands import COMMANDS, Arguments, Parser, find_command
+from quorate.node.commands import COMMANDS, INTERNAL_READS, Arguments, Parser, find_command
 from quorate.node.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
 from quorate.node.requests import printable
 
 WITHOUT_RULES = frozenset(
     {
         "once",
+        "quorate.batch",
+        "quorate.cluster",
         "quorate.exec",
         "quorate.leader",
+        "quorate.open",
         "quorate.read",
         "quorate.servers",
         "quorate.session",
         "quorate.type",
+        "quorate.watch",
     }
 )
-"""What a Clerk needs. Every user may send these, and they are checked by what they contain."""
+"""What our clients need. Every user may send these; they are checked by what they contain."""
 
 
 def has_unknown_subcommand(command: Command, words: Arguments) -> bool:
@@ -46,10 +49,8 @@ def check_call(user: User, command: Command, words: Arguments, parser: Parser) -
         command.syntax.check_length(words)
     if command.name == "quorate.exec":
         transactions.check(parser.transaction(words, None, user.id), user)
-    elif command.name == "quorate.read":
-        user.check(INTERNAL.commands[b"GET"], words)
-    elif command.name == "quorate.type":
-        user.check(INTERNAL.commands[b"TYPE"], words)
+    elif command.name in INTERNAL_READS:
+        user.check(INTERNAL_READS[command.name], words)
     elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
         user.check(command, words)
     if command.name == "quorate.ask":  # the other member may be behind

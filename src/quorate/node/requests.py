@@ -65,17 +65,19 @@ class Write(msgspec.Struct, frozen=True, gc=False):
 
 
 class Call(msgspec.Struct, frozen=True, gc=False):
-    """An operation on a client's own session: `ONCE` or `QUORATE.SESSION`.
+    """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
 
     Attributes:
         operation: for the replica.
         returned: see `Write`.
         has_two_encodings: whether the session may know the write by `writes.other_encoding`.
+        batch_errors: of `QUORATE.BATCH` only: the replies to refused commands, by position.
     """
 
     operation: Operation
     returned: Query | None = None
     has_two_encodings: bool = False
+    batch_errors: dict[int, bytes] | None = None
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):

@@ -12,8 +12,15 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.errors import MalformedError
-from quorate.kv.requests import OK_REPLY, decode_reply
-from quorate.wire.resp_reply import OK, RespVersion, encode_error, encode_integer, encode_reply
+from quorate.kv.requests import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.wire.resp_reply import (
+    OK,
+    RespVersion,
+    encode_array,
+    encode_error,
+    encode_integer,
+    encode_reply,
+)
 
 UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been executed, once")
 NOT_EXECUTED = encode_error(
@@ -72,6 +79,24 @@ def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
     if isinstance(outcome, Refusal):
         return _REFUSALS[outcome]
     return encode_write_reply(outcome, version)
+
+
+def encode_batch_result(
+    result: SubmissionOutcomes, errors: dict[int, bytes], version: RespVersion
+) -> bytes:
+    """Encodes how many leading commands of a batch have replies, and these replies.
+
+    Errors of the session never stand among them, for a script can answer with any error. If the
+    first command has one, it is the whole reply.
+    """
+    replies: list[bytes] = []
+    for position, outcome in enumerate(result.outcomes):
+        if isinstance(outcome, Refusal) or (outcome == DROPPED_REPLY and position not in errors):
+            if not replies:
+                return encode_outcome(outcome, version)
+            break
+        replies.append(errors.get(position) or encode_write_reply(outcome, version))
+    return encode_array([encode_integer(len(replies)), *replies])
 
 
 def encode_call_result(result: OperationResult, version: RespVersion) -> bytes:

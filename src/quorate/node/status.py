@@ -186,16 +186,18 @@ class Statistics(msgspec.Struct):
         connections: of clients.
         commands: that they have sent.
         denials: refused logins and commands, by reason.
+        disconnects_during_write: connections that ended before the reply to a plain write.
     """
 
     connections: int = 0
     commands: int = 0
     denials: Counter[str] = msgspec.field(default_factory=Counter)
+    disconnects_during_write: int = 0
 
     def reset(self) -> None:
         """Begins again with 0."""
         self.denials.clear()
-        self.connections = self.commands = 0
+        self.connections = self.commands = self.disconnects_during_write = 0
 
 
 def _no_bytes() -> int:

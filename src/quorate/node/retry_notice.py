@@ -1,0 +1,41 @@
+"""Tells the node's log, once, that a plain client may have executed a write twice.
+
+A write that redis-py or ioredis sends again has the same bytes as a new one, on a new connection.
+A node that dropped it would sooner or later drop a write that was meant. So the node only reports
+the two moments at which clients send again.
+"""
+
+RETRY_PERIOD_US = 30_000_000
+"""Writes that arrive within this time after a restart may be sent for the second time."""
+
+_ADVICE = (
+    "A client that sends an unanswered write again, as redis-py and ioredis do by default, may "
+    "execute it twice: use quorate.Redis or ONCE, or switch its retries off. This is logged once"
+)
+
+
+class RetryNotice:
+    """Returns the line for the log at the first of these moments.
+
+    Attributes:
+        until: before this time, `write_arrived` has to be called for a plain write.
+    """
+
+    def __init__(self) -> None:
+        self.until = 0
+        self._is_given = False
+
+    def restarted(self, now: int) -> None:
+        """Notes that an earlier process of this node may have left writes unanswered."""
+        self.until = now + RETRY_PERIOD_US
+
+    def write_arrived(self, address: str) -> list[str]:
+        return self._give(f"client {address} writes without a session right after a restart")
+
+    def reply_lost(self, address: str) -> list[str]:
+        return self._give(f"client {address} was disconnected before the reply to a write")
+
+    def _give(self, event: str) -> list[str]:
+        lines = [] if self._is_given else [f"{event}. {_ADVICE}"]
+        self.until, self._is_given = 0, True
+        return lines

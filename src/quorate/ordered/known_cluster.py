@@ -1,0 +1,82 @@
+"""What the clients of one process share about a cluster: its addresses, and idle sessions.
+
+A call borrows a session, so a process has as many as it has calls at one time, however many clients
+it makes. Threads need no lock: each change is one assignment, or one operation of a deque.
+"""
+
+from collections import deque
+
+import msgspec
+
+MAX_IDLE_SESSIONS = 10_000
+MAX_IDLE_US = 50_000_000
+"""A cluster may end a session that was idle for a minute. Together with a lost reply, that would
+leave the outcome of a write unknown."""
+
+
+class BatchSession(msgspec.Struct):
+    """A session of `QUORATE.OPEN`.
+
+    Attributes:
+        id: from the cluster.
+        token: random. A cluster that was founded anew gives the same ids to other clients.
+        used_at: when its last batch began, in microseconds.
+        next_seq: the first number that no command has got.
+    """
+
+    id: int
+    token: int
+    used_at: int
+    next_seq: int = 1
+
+
+class KnownCluster:
+    """The cluster at some addresses, for one user.
+
+    Attributes:
+        given: the addresses from the program.
+        preferred: the address to try first.
+        id: of the cluster; None before a node has answered.
+        idle: sessions that no call uses, the latest last.
+    """
+
+    def __init__(self, given: tuple[str, ...]) -> None:
+        self.given = given
+        self.preferred = given[0]
+        self.id: bytes | None = None
+        self.idle: deque[BatchSession] = deque(maxlen=MAX_IDLE_SESSIONS)
+        self._members: tuple[int, list[str]] = (0, [])
+
+    def addresses(self) -> list[str]:
+        """Returns all addresses in the order in which to try them."""
+        known = list(dict.fromkeys([*self.given, *self._members[1]]))
+        preferred = self.preferred
+        first = known.index(preferred) if preferred in known else 0
+        return known[first:] + known[:first]
+
+    def avoid(self, address: str) -> None:
+        """Prefers the next address, if this one was preferred."""
+        first, *others = self.addresses()
+        if first == address and others:
+            self.preferred = others[0]
+
+    def learn(self, address: str, cluster_id: bytes, index: int, members: list[str]) -> bool:
+        """Takes in a reply to `QUORATE.CLUSTER`; returns whether the node may be used."""
+        if cluster_id != self.id and address not in self.given:
+            return False
+        if cluster_id != self.id or index >= self._members[0]:
+            self._members = (index, members)
+        self.id, self.preferred = cluster_id, address
+        return True
+
+    def borrow_session(self, now: int) -> BatchSession | None:
+        try:
+            while now - (session := self.idle.pop()).used_at > MAX_IDLE_US:
+                pass
+        except IndexError:
+            return None
+        return session
+
+    def disown_sessions(self) -> None:
+        """Leaves all sessions to the parent of a fork. Borrowed ones go back to the old deque."""
+        self.idle = deque(maxlen=MAX_IDLE_SESSIONS)

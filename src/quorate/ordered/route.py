@@ -1,0 +1,158 @@
+"""Keeps a link to some node of the cluster, and tries the others until a deadline."""
+
+import random
+from typing import Any
+
+from quorate.clerk.backoff import Backoff
+from quorate.clerk.errors import NotExecutedError
+from quorate.node.commands import BATCHES_LEVEL
+from quorate.ordered.known_cluster import KnownCluster
+from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Steps, Words
+
+MIN_PAUSE_US = 5_000
+MAX_PAUSE_US = 250_000
+MEMBERS_INTERVAL_US = 5_000_000
+"""How often the members are asked for while calls are made."""
+
+_BUSY = (
+    "UNAVAILABLE the read",
+    "UNAVAILABLE invalid username",
+    "NOTLEADER ",
+    "NOTEXECUTED it",
+    "TRYAGAIN too many",
+)
+"""With more than their codes, which the error of a script may have too."""
+_TOO_OLD = (
+    f"this client needs a Quorate cluster of level {BATCHES_LEVEL} or later: upgrade all nodes, "
+    "and run `quorate member raise-level`"
+)
+
+
+class NoRouteError(Exception):
+    """No node serves the call. The text is about the last attempt.
+
+    Attributes:
+        refusal: the reason, if trying again would not help.
+    """
+
+    def __init__(self, text: str, refusal: Exception | None = None) -> None:
+        super().__init__(text)
+        self.refusal = refusal
+
+
+def is_busy(reply: object) -> bool:
+    """Whether a node has not executed a command that another node, or a later attempt, may."""
+    return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
+
+
+class Route:
+    """The way of one connection to the cluster.
+
+    Args:
+        cluster: has the addresses.
+        timeout_us: for how long attempts may fail one after the other; None for ever.
+        rng: spreads the attempts.
+
+    Attributes:
+        now: the time of the last step.
+        settings: commands that each new link begins with, by name.
+    """
+
+    def __init__(self, cluster: KnownCluster, timeout_us: int | None, rng: random.Random) -> None:
+        self.now = 0
+        self.settings: dict[str, Words] = {}
+        self._cluster = cluster
+        self._timeout_us = timeout_us
+        self._backoff = Backoff(minimum_us=MIN_PAUSE_US, maximum_us=MAX_PAUSE_US, rng=rng)
+        self._address: str | None = None
+        self._progress_at = 0
+        self._asked_at = 0
+
+    def begin(self, now: int, *, is_linked: bool) -> None:
+        """Begins a call."""
+        self.now = now
+        self.note_progress()
+        if not is_linked:
+            self._address = None
+
+    def note_progress(self) -> None:
+        """Lets the timeout begin again, so that a long pipeline gets the time that it takes."""
+        self._progress_at = self.now
+        self._backoff.reset()
+
+    def exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        """Sends commands to one node, once.
+
+        Raises:
+            NoRouteError: they were not sent.
+        """
+        if self._address is not None and self.now - self._asked_at > MEMBERS_INTERVAL_US:
+            yield from self._greet(self._address, [])
+        while self._address is None:
+            yield from self._connect()
+        return (yield from self._step(Exchange(commands)))
+
+    def move_on(self, trouble: object) -> Steps[None]:
+        """Leaves the present node, and pauses.
+
+        Raises:
+            NoRouteError: the time is over.
+        """
+        if self._address is not None:
+            self._cluster.avoid(self._address)
+        self._address = None
+        self._check_time(trouble)
+        yield from self._step(Pause(self._backoff.next_us()))
+
+    def _check_time(self, trouble: object, refusal: Exception | None = None) -> None:
+        if self._timeout_us is not None and self.now - self._progress_at >= self._timeout_us:
+            text = f"no node has served for {self._timeout_us / 1e6:g} s; last: {trouble}"
+            raise NoRouteError(text, refusal)
+
+    def _step(self, step: Step) -> Steps[StepResult]:
+        result = yield step
+        self.now = result.now
+        return result
+
+    def _connect(self) -> Steps[None]:
+        """Tries each address once."""
+        refusal = failure = None
+        for address in self._cluster.addresses():
+            if failure is not None:
+                self._check_time(failure, refusal)
+            result = yield from self._step(Connect(address))
+            if result.failure is None:
+                result = yield from self._greet(address, list(self.settings.values()))
+            failure = result.failure
+            if failure is None:
+                return
+            self._cluster.avoid(address)
+            # Another program may listen at a learned address, as seen from here.
+            if result.is_refusal and not is_busy(failure) and address in self._cluster.given:
+                refusal = failure
+        if refusal is not None:
+            raise NoRouteError(str(refusal), refusal)
+        yield from self.move_on(failure)
+
+    def _greet(self, address: str, settings: list[Words]) -> Steps[StepResult]:
+        """Learns the members from a node, and uses it unless the result has a failure."""
+        self._address = None
+        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"]]))
+        if result.failure is None:
+            result.failure = self._learn(address, result.replies)
+            # In a cluster that has served, a node of an earlier level is only behind.
+            result.is_refusal = self._cluster.id is None
+        if result.failure is None:
+            self._address, self._asked_at = address, self.now
+        else:
+            self._cluster.avoid(address)
+        return result
+
+    def _learn(self, address: str, replies: list[Any]) -> Exception | None:
+        for reply in replies:
+            if isinstance(reply, Exception):
+                return NotExecutedError(_TOO_OLD) if "unknown command" in str(reply) else reply
+        cluster_id, index, *members = replies[-1]
+        if self._cluster.learn(address, cluster_id, index, [each.decode() for each in members]):
+            return None
+        return NotExecutedError(f"{address} belongs to another cluster")

@@ -1,0 +1,47 @@
+"""What the core asks of its driver, and what the driver reports."""
+
+from collections.abc import Generator
+from typing import Any, TypeVar
+
+import msgspec
+
+Words = list[bytes]
+
+
+class Connect(msgspec.Struct, frozen=True):
+    """Replace the link by one to this address: logged in, and with protocol and database chosen."""
+
+    address: str
+
+
+class Exchange(msgspec.Struct, frozen=True):
+    """Send these commands over the link, and read a reply to each."""
+
+    commands: list[Words]
+
+
+class Pause(msgspec.Struct, frozen=True):
+    duration_us: int
+
+
+class StepResult(msgspec.Struct):
+    """What became of a step.
+
+    Attributes:
+        now: the time after it, in microseconds.
+        replies: those that have arrived. An error is an exception with the server's text.
+        failure: why the link is of no use any more.
+        is_refusal: whether the failure is about a login, a certificate or a setting.
+        is_sent: whether a part of the commands may have left.
+    """
+
+    now: int = 0
+    replies: list[Any] = msgspec.field(default_factory=list)
+    failure: Exception | None = None
+    is_refusal: bool = False
+    is_sent: bool = False
+
+
+Step = Connect | Exchange | Pause
+ResultT = TypeVar("ResultT")
+Steps = Generator[Step, StepResult, ResultT]

@@ -1,0 +1,37 @@
+"""A proxy before one node that loses the reply to one request."""
+
+import contextlib
+import select
+import socket
+import socketserver
+import threading
+
+
+@contextlib.contextmanager
+def losing_reply(address, marker, then=lambda: None):
+    """Yields a port. In place of the first reply after `marker`, calls `then` and disconnects."""
+    lost = threading.Event()
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            is_marked = False
+            with contextlib.suppress(OSError), socket.create_connection(address) as node:
+                while True:
+                    source = select.select([self.request, node], [], [])[0][0]
+                    if not (data := source.recv(65536)):
+                        return
+                    if source is node and is_marked and not lost.is_set():
+                        lost.set()
+                        then()
+                        return
+                    is_marked |= marker in data
+                    (self.request if source is node else node).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+    assert lost.is_set(), "no reply was lost"
