@@ -89,6 +89,12 @@ ENDLESS = {
     "wide result": "local t = {1} for i = 1, 30 do t = {t, t} end return t",
     "long result": f"{_FILL} return {{t, t, t}}",
     "deep result": "local t = {} t[1] = t return t",
+    "__index in C": _loop("x = t.a " * 50, "local t = setmetatable({}, {__index = type})"),
+    "__index in Lua": _loop("x = t.a " * 50, "local t = setmetatable({}, {__index = redis.debug})"),
+    "__call": _loop("t() " * 50, "local t = setmetatable({}, {__call = type})"),
+    "calls of C": _loop("f(f) " * 50, "local f = getmetatable"),
+    "globals": _loop("x = redis " * 50),
+    "methods": _loop("x = digits.len " * 50),
     "table of nils": _loop("next(t)", "local t = {unpack({}, 1, 7000)}"),
     "emptied table": _loop("next(t)", f"{_FILL} for i = 1, #t do t[i] = nil end"),
 }

@@ -229,3 +229,17 @@ def test_exception_is_not_lost_at_the_end_of_the_budget():
 
 def test_long_error_is_cut():
     assert len(str(run("error(ARGV[1])", b"\xff" * 9000)).encode()) <= 8000
+
+
+def test_instructions_are_counted_wherever_the_hook_interrupts():
+    """A loop in step with the hook was always interrupted inside `charge`, and ran almost free."""
+    for length in range(30):
+        steps = []
+        for shift in range(0, 40, 2):
+            host = EchoHost()
+            run(
+                f"local x {'x = 1 ' * shift} for i = 1, 500 do x = #'' {'x = 1 ' * length} end",
+                host=host,
+            )
+            steps.append(host.steps)
+        assert max(steps) - min(steps) < 40

@@ -8,19 +8,23 @@ local SPENT = "script exceeds its budget of work and memory: do less in one scri
 local left, period_price, reason = math.huge, PERIOD_UNITS, nil
 local threads = {}
 
+-- What the hook has counted. It may interrupt `charge`, which would overwrite a change to `left`.
+local counted = 0
+
 -- Ends the run. All that catches errors calls `charge`, which raises this one again.
 local function halt(why)
-  left, reason = -1, reason or why
+  left, reason = counted - 1, reason or why
   error(reason, 0)
 end
 
 local function charge(units)
   left = left - units
-  if not (left >= 0) then halt(SPENT) end
+  if not (left >= counted) then halt(SPENT) end
 end
 
 local function hook()
-  charge(period_price)
+  counted = counted + period_price
+  if left < counted then halt(SPENT) end
 end
 
 -- Counts the instructions of a new coroutine. Each period is paid at its start.
@@ -31,13 +35,13 @@ function sandbox.watch(thread)
   return thread
 end
 
--- Makes each further instruction one unit dearer.
+-- Makes each further instruction two units dearer.
 function sandbox.raise_price()
-  period_price = period_price + PERIOD
+  period_price = period_price + 2 * PERIOD
 end
 
 function sandbox.units_left()
-  return left
+  return left - counted
 end
 
 function sandbox.open_budget(units)
@@ -50,8 +54,8 @@ function sandbox.close_budget()
     sethook(threads[index])
     threads[index] = nil
   end
-  local units = left
-  left = math.huge
+  local units = left - counted
+  left, counted = math.huge, 0
   return units, reason or units < 0 and SPENT or nil
 end
 

@@ -9,7 +9,7 @@ local frozen, builtins = {}, {}
 
 -- Such keys would be ordered by their addresses, which also decide `#` of a table with holes.
 local BY_ADDRESS = { table = true, ["function"] = true, thread = true, userdata = true }
-local LINKS = { __index = true, __newindex = true }
+local LINKS = { __index = true, __newindex = true, __eq = true }
 
 -- Makes a table read-only, and all that it leads to.
 function sandbox.freeze(value)
@@ -37,14 +37,15 @@ function sandbox.check_key(key)
 end
 
 -- One instruction follows a whole chain of metatables. Each table that can be in the middle of a
--- chain raises the price: `links` is true for those, and false for the ends.
+-- chain raises the price: `links` is true for those, and false for the ends. So does a
+-- metamethod in C, which has no instructions to count.
 local function check_link(event, target)
-  if type(target) ~= "table" then return end
+  if type(target) ~= "table" and not builtins[target] then return end
   if event == "__newindex" then sandbox.check_writable(target) end
   local links = sandbox.run.links or {}
   sandbox.run.links = links
   if not links[target] then
-    links[target] = metatable_of(target) ~= nil
+    links[target] = builtins[target] or metatable_of(target) ~= nil
     if links[target] then sandbox.raise_price() end
   end
 end
@@ -87,8 +88,7 @@ end
 function sandbox.set_metatable(target, metatable)
   sandbox.check_writable(target)
   if metatable then
-    check_link("__index", rawget(metatable, "__index"))
-    check_link("__newindex", rawget(metatable, "__newindex"))
+    for event in next, LINKS do check_link(event, rawget(metatable, event)) end
   end
   setmetatable(target, metatable)
   local links = sandbox.run.links
