@@ -9,6 +9,7 @@ import time
 
 from tests.kv.lua_host import SANDBOX, EchoHost, run
 from tests.kv.lua_hostile import ENDLESS, SOURCES, UNCOUNTED, run_hostile
+from tests.kv.lua_slow_calls import SLOW_CALLS
 
 from quorate.kv.errors import CommandError
 
@@ -37,7 +38,7 @@ def limiter_seconds(count: int = 1000) -> float:
 
 def main() -> None:
     run("return 1")
-    scripts = ENDLESS | SOURCES | UNCOUNTED
+    scripts = ENDLESS | SLOW_CALLS | SOURCES | UNCOUNTED
     for name in sys.argv[1:] or scripts:
         print(
             f"{name:20} {max(seconds(scripts[name]) for _ in range(3)) * 1e3:7.1f} ms", flush=True
