@@ -65,7 +65,7 @@ def setbit(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
     if value not in {b"0", b"1"}:
         raise CommandError("bit is not an integer or out of range")
     string_in(call, key)
-    string = call.database.growing(key, position + 1)
+    string = call.database.growing(key, position + 1, [(position, position + 1)])
     old = string[position]
     string[position] = old | mask if value == b"1" else old & ~mask
     return int(old & mask > 0)

@@ -82,6 +82,17 @@ class Collection:
         """Returns an equal one that changes by itself."""
         raise NotImplementedError
 
+    def begin_recording(self) -> None:
+        """Records its changes from now on, at a cost that does not grow with its size."""
+        raise NotImplementedError
+
+    def undo(self) -> None:
+        """Takes back the recorded changes. A walk goes on."""
+        raise NotImplementedError
+
+    def end_recording(self) -> None:
+        raise NotImplementedError
+
     def walk(self) -> Parts:
         """Returns the content as of now, while it changes. Only the newest walk goes on."""
         raise NotImplementedError

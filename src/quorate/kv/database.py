@@ -18,6 +18,7 @@ from quorate.kv.collection import Collection
 from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import END, HashedDict
+from quorate.kv.journal import Journal
 from quorate.kv.packing import KEY_BYTES, pack, size_of, unpack
 from quorate.kv.values import (
     Expiring,
@@ -83,6 +84,7 @@ class Database:
     Args:
         clock: of all databases of a server.
         removed: gets large values that were removed, so that their memory is freed in steps.
+        journal: of all databases of a server.
 
     Attributes:
         changes: when its keys changed last.
@@ -94,6 +96,8 @@ class Database:
         "_clock",
         "_deadlines",
         "_field_deadlines",
+        "_journal",
+        "_recorded",
         "_removed",
         "_values",
         "_walk",
@@ -102,7 +106,10 @@ class Database:
         "size",
     )
 
-    def __init__(self, clock: Clock, removed: list[Collection | Leftovers]) -> None:
+    def __init__(self, clock: Clock, removed: list[Collection | Leftovers], journal: Journal) -> None:
+        self._journal = journal
+        # What each changed key held, and its index in the `Changes.of_some` of that moment.
+        self._recorded: dict[bytes, tuple[Stored | None, dict[int, int], int | None]] = {}
         self.changes = Changes()
         self.size = 0
         self._clock = clock
@@ -150,6 +157,8 @@ class Database:
 
     def set(self, key: bytes, value: Value, deadline_ms: int | None = None) -> None:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
+        if self._journal.is_open:
+            self._record(key)
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
         if deadline_ms is not None or type(value) is not bytes:
@@ -179,7 +188,7 @@ class Database:
             self._replace(key, old, value, None)
 
     def _replace(
-        self, key: bytes, old: Stored | None, value: Value, deadline_ms: int | None
+        self, key: bytes, old: Stored | None, value: Kept, deadline_ms: int | None
     ) -> None:
         old_deadline_ms = old.deadline_ms if isinstance(old, Expiring) else None
         if deadline_ms != old_deadline_ms:
@@ -210,13 +219,13 @@ class Database:
         self._forget(key, old)
         return existed
 
-    def _forget(self, key: bytes, old: Stored, used_again: Value | None = None) -> None:
+    def _forget(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Removes what is known of a value that was removed."""
         if isinstance(old, Expiring):
             self._deadlines.remove(_due(old.deadline_ms) + key)
         self._uncount(key, old, used_again)
 
-    def _uncount(self, key: bytes, old: Stored, used_again: Value | None = None) -> None:
+    def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Does all that `_forget` does but for the deadline of the key."""
         self.size -= size_of(key, old)
         value = old.value if isinstance(old, Expiring) else old
@@ -243,6 +252,8 @@ class Database:
         """To be called before a value changes in place, so that a snapshot has the old one."""
         self._note_change(key)
         self._keep_for_walk(key, value)
+        if self._journal.is_open and isinstance(value, Collection):
+            self._journal.add_collection(value)
 
     def _keep_for_walk(self, key: bytes, value: Value) -> None:
         if self._walk is not None and (walk := self._walk()) is not None:
@@ -261,12 +272,15 @@ class Database:
         times_ms = [int.from_bytes(deadline[:_TIME_BYTES]) - now_ms for deadline in samples]
         return len(self), expiring, sum(times_ms) // len(times_ms)
 
-    def growing(self, key: bytes, length: int) -> Growing:
+    def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
         """Returns the string in a key, filled up with zeros to this length.
 
-        Its bytes may be changed in place, but not its length.
+        The parts, each from one position to before another, may be overwritten in place.
         """
         growing = self._growing(key)
+        if self._journal.is_open:
+            for start, stop in parts:
+                self._journal.add_bytes(growing, start, stop)
         if length > len(growing):
             self.size += length - len(growing)
             growing.extend(bytes(length - len(growing)))
@@ -285,6 +299,8 @@ class Database:
     def append(self, key: bytes, value: bytes) -> int:
         """Appends to the string in a key, which begins empty. Returns the new length."""
         growing = self._growing(key)
+        if self._journal.is_open:
+            self._journal.add_bytes(growing, 0, 0)
         growing += value
         self.size += len(value)
         return len(growing)
@@ -317,6 +333,8 @@ class Database:
             walk.let_go(value)
 
     def _note_change(self, key: bytes) -> None:
+        if self._journal.is_open:
+            self._record(key)
         self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
 
     def note_change_of_all(self) -> None:
@@ -341,6 +359,39 @@ class Database:
         if isinstance(stored, Hash) and 0 < stored.counted_deadline_ms <= now_ms:
             return stored.expired_at(now_ms) < len(stored)
         return True
+
+    # ------------------------------------------------------------------ for the journal
+
+    def _record(self, key: bytes) -> None:
+        if not self._recorded:
+            self._journal.databases.append(self)
+        if key not in self._recorded:
+            indices = self.changes.of_some
+            index = indices.get(crc32(key) >> _CHANGE_SHIFT)
+            self._recorded[key] = self._values.get(key), indices, index
+
+    def remove_recorded(self) -> None:
+        """Removes the keys that have changed, and leaves their values intact."""
+        for key in self._recorded:
+            stored = self._values.pop(key)
+            if stored is not None:
+                self._forget(key, stored, with_deadline(stored)[0])
+
+    def restore_recorded(self) -> None:
+        """Gives the removed keys what they held."""
+        while self._recorded:
+            key, (stored, indices, index) = self._recorded.popitem()  # the newest first
+            if isinstance(stored, Expiring):
+                self._replace(key, None, stored.value, stored.deadline_ms)
+            elif stored is not None:
+                self._replace(key, None, stored, None)
+            if index is None:
+                del indices[crc32(key) >> _CHANGE_SHIFT]
+            else:
+                indices[crc32(key) >> _CHANGE_SHIFT] = index
+
+    def end_recording(self) -> None:
+        self._recorded.clear()
 
     # ------------------------------------------------------------------ all keys
 

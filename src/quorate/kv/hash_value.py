@@ -31,6 +31,7 @@ class Hash(Keyed[bytes]):
     def __init__(self) -> None:
         super().__init__()
         self.deadlines: SortedSet | None = None
+        self._old_deadlines: SortedSet | None = None
 
     def pop(self, member: bytes) -> bytes | None:
         self.set_deadline(member, None)
@@ -95,6 +96,24 @@ class Hash(Keyed[bytes]):
         self._fill(copy)
         copy.deadlines = None if self.deadlines is None else self.deadlines.copy()
         return copy
+
+    def begin_recording(self) -> None:
+        super().begin_recording()
+        self._old_deadlines = self.deadlines
+        if self.deadlines is not None:
+            self.deadlines.begin_recording()
+
+    def undo(self) -> None:
+        super().undo()
+        self.deadlines = self._old_deadlines
+        if self.deadlines is not None:
+            self.deadlines.undo()
+
+    def end_recording(self) -> None:
+        super().end_recording()
+        if self._old_deadlines is not None:
+            self._old_deadlines.end_recording()
+        self._old_deadlines = None
 
     def walk(self) -> Parts:
         fields = super().walk()

@@ -75,7 +75,7 @@ def _add_to_dense(call: Call, key: bytes, old: String, elements: tuple[bytes, ..
         if rank > dense_rank(old, register)
     ]
     if higher:
-        string = call.database.growing(key, DENSE_BYTES)
+        string = call.database.growing(key, DENSE_BYTES, [(0, DENSE_BYTES)])
         for register, rank in higher:
             raise_rank(string, register, rank)
     return bool(higher)

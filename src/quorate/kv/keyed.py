@@ -34,6 +34,9 @@ class Keyed(Collection, Generic[ValueT]):
     def __init__(self) -> None:
         super().__init__()
         self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
+        # While it records: the old values of changed members if it was hashed, else a copy.
+        self._old_values: dict[bytes, ValueT | None] | None = None
+        self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
     def __len__(self) -> int:
         return len(self.members)
@@ -47,6 +50,8 @@ class Keyed(Collection, Generic[ValueT]):
         members = self.members
         if isinstance(members, HashedDict):
             old = members.set(member, value)
+            if self._old_values is not None:
+                self._old_values.setdefault(member, old)
         else:
             old = members.get(member)
             members[member] = value
@@ -61,6 +66,8 @@ class Keyed(Collection, Generic[ValueT]):
         old = members.pop(member) if isinstance(members, HashedDict) else members.pop(member, None)
         if old is not None:
             self.content_bytes -= len(member) + _length(old)
+            if self._old_values is not None:
+                self._old_values.setdefault(member, old)
         return old
 
     def names(self) -> list[bytes]:
@@ -108,6 +115,27 @@ class Keyed(Collection, Generic[ValueT]):
 
     def _fill(self, copy: "Keyed[ValueT]") -> None:
         copy.members, copy.content_bytes = self.members.copy(), self.content_bytes
+
+    def begin_recording(self) -> None:
+        members = self.members
+        if isinstance(members, HashedDict):
+            self._old_values = {}
+        else:
+            self._old_listed = members.copy(), self.content_bytes
+
+    def undo(self) -> None:
+        if self._old_listed is not None:
+            self.members, self.content_bytes = self._old_listed
+        old_values, self._old_values = self._old_values or {}, None
+        for member, value in old_values.items():
+            if value is None:
+                self.pop(member)
+            else:
+                self.set(member, value)
+
+    def end_recording(self) -> None:
+        self._old_values = None
+        self._old_listed = None
 
     def walk(self) -> Parts:
         members = self.members

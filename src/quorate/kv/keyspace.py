@@ -2,9 +2,11 @@
 
 from typing import Final, TypeVar
 
+from quorate.kv.changes import Changes
 from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
 from quorate.kv.errors import CommandError
+from quorate.kv.journal import Journal
 from quorate.kv.syntax import Options
 from quorate.kv.values import Leftovers, wrong_type
 
@@ -79,7 +81,10 @@ class Keyspace:
         self.clock = Clock()
         self._removed: list[Collection | Leftovers] = []
         self._dropped: list[Database] = []
-        self.databases = [Database(self.clock, self._removed) for _ in range(DATABASES)]
+        self._journal = Journal()
+        self._marks = (0, 0, NEVER)
+        self._old_databases: list[tuple[Database, Changes]] = []
+        self.databases = [Database(self.clock, self._removed, self._journal) for _ in range(DATABASES)]
 
     @property
     def size(self) -> int:
@@ -93,6 +98,7 @@ class Keyspace:
 
     def swap(self, one: int, other: int) -> None:
         """Lets two databases change their numbers."""
+        self._record_databases()
         databases = self.databases
         databases[one], databases[other] = databases[other], databases[one]
         databases[one].note_change_of_all()
@@ -100,14 +106,37 @@ class Keyspace:
 
     def clear(self, only: Database | None = None) -> None:
         """Removes all keys, or those of one database. `free` frees their memory later."""
+        self._record_databases()
         for number, database in enumerate(self.databases):
             if only not in (None, database):
                 continue
             if not database.is_unused:
                 self._dropped.append(database)
-                self.databases[number] = Database(self.clock, self._removed)
+                self.databases[number] = Database(self.clock, self._removed, self._journal)
             self.databases[number].note_change_of_all()
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+
+    def begin_recording(self) -> None:
+        """Records all changes for `undo`. Neither `enter`, `free` nor a snapshot comes between."""
+        self._journal.is_open = True
+        self._marks = len(self._removed), len(self._dropped), self.clock.next_ms
+
+    def _record_databases(self) -> None:
+        if self._journal.is_open and not self._old_databases:
+            self._old_databases = [(each, each.changes) for each in self.databases]
+
+    def undo(self) -> None:
+        """Takes back all changes since `begin_recording`."""
+        self._journal.undo()
+        for number, (database, changes) in enumerate(self._old_databases):
+            self.databases[number], database.changes = database, changes
+        removed, dropped, self.clock.next_ms = self._marks
+        del self._removed[removed:]
+        del self._dropped[dropped:]
+
+    def end_recording(self) -> None:
+        self._journal.close()
+        self._old_databases.clear()
 
     @property
     def next_deadline_ms(self) -> int | None:

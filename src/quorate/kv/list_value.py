@@ -20,6 +20,8 @@ _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
+_Change = tuple[int, int, list[_Chunk], int, int]
+"""How many chunks stay on the left and on the right, the old ones between, length and bytes."""
 
 
 class List(Collection):
@@ -33,6 +35,7 @@ class List(Collection):
         super().__init__()
         self._chunks: deque[_Chunk] = deque()
         self._length = 0
+        self._changes: list[_Change] | None = None  # while it records
 
     def __len__(self) -> int:
         return self._length
@@ -92,8 +95,26 @@ class List(Collection):
 
     # ------------------------------------------------------------------ changes
 
+    def _record(self, number: int, old: list[_Chunk], total: int) -> None:
+        """Records that of `total` chunks, these are replaced; the first one has this number."""
+        assert self._changes is not None
+        right = total - number - len(old)
+        self._changes.append((number, right, old, self._length, self.content_bytes))
+
+    def _record_end(self, count: int, *, is_left: bool) -> None:
+        """Records the chunks that have this many elements at one end."""
+        chunks = self._chunks
+        ends = iter(chunks) if is_left else reversed(chunks)
+        old = [*islice(ends, 2 + count // _SHORTEST_INNER)]
+        if is_left:
+            self._record(0, old, len(chunks))
+        else:
+            self._record(len(chunks) - len(old), old[::-1], len(chunks))
+
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Adds elements at one end, one after the other."""
+        if self._changes is not None:
+            self._record_end(1, is_left=is_left)
         chunks, new = self._chunks, tuple(elements)
         done = CHUNK_ELEMENTS - len(chunks[0 if is_left else -1]) if chunks else 0
         if done and is_left:
@@ -112,6 +133,8 @@ class List(Collection):
 
     def drop(self, count: int, *, is_left: bool) -> None:
         """Removes existing elements at one end."""
+        if self._changes is not None:
+            self._record_end(count, is_left=is_left)
         chunks, end = self._chunks, 0 if is_left else -1
         self._length -= count
         while count:
@@ -131,11 +154,15 @@ class List(Collection):
         number, offset = self._locate(start)
         chunks.rotate(-number)
         run: list[bytes] = []
+        old: list[_Chunk] = []
         # With the chunk that follows, if too few elements would remain for one of their own.
         while len(run) < offset + count or (
             len(run) - count + len(elements) < _SHORTEST_INNER and len(chunks) > number
         ):
-            run.extend(chunks.popleft())
+            old.append(chunks.popleft())
+            run.extend(old[-1])
+        if self._changes is not None:
+            self._record(number, old, len(chunks) + len(old))
         self._length += len(elements) - count
         self.content_bytes += total_length(elements) - total_length(run[offset : offset + count])
         run[offset : offset + count] = elements
@@ -158,6 +185,22 @@ class List(Collection):
         copy._chunks, copy._length = self._chunks.copy(), self._length
         copy.content_bytes = self.content_bytes
         return copy
+
+    def begin_recording(self) -> None:
+        self._changes = []
+
+    def undo(self) -> None:
+        chunks = self._chunks
+        while self._changes:
+            left, right, old, self._length, self.content_bytes = self._changes.pop()
+            chunks.rotate(-left)
+            for _ in range(len(chunks) - left - right):
+                chunks.popleft()
+            chunks.extendleft(reversed(old))
+            chunks.rotate(left)
+
+    def end_recording(self) -> None:
+        self._changes = None
 
     def walk(self) -> Parts:
         return self._parts(self._chunks.copy())

@@ -149,6 +149,11 @@ class SortedSet(Keyed[float]):
         copy._order = None if self._order is None else self._order.copy()
         return copy
 
+    def undo(self) -> None:
+        super().undo()
+        if not self.is_hashed:
+            self._order = None
+
     def restore(self, part: object) -> None:
         _, members, is_hashed = msgspec.convert(part, _Part)
         self._restore(members, is_hashed=is_hashed)

@@ -280,6 +280,7 @@ def setrange(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
         return len(old or b"")
     if start + len(value) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
-    string = call.database.growing(key, start + len(value))
-    string[start : start + len(value)] = value
+    stop = start + len(value)
+    string = call.database.growing(key, stop, [(start, stop)])
+    string[start:stop] = value
     return len(string)
