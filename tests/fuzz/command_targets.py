@@ -35,7 +35,8 @@ def _execute(server, words, database, pause_ms):
     before = server.machine.digest()
     reply = server.machine.apply(encode_request(Request(database, "", words)))
     decoded = decode_reply(reply)
-    if isinstance(decoded, ErrorReply) or not COMMANDS[words[0]].is_write:
+    command = COMMANDS[words[0]]
+    if (isinstance(decoded, ErrorReply) and not command.is_scripting) or not command.is_write:
         assert server.machine.digest() == before, words
     for protocol in (2, 3):
         encode_reply(decoded, protocol)

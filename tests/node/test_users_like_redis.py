@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.redis_server import VERSION, needs_redis, running_redis
+from tests.kv.script_calls import LIBRARY, PCALL
 from tests.node.cluster import SECOND, Cluster
 
 from quorate.kv.access import CATEGORIES
@@ -271,3 +272,33 @@ def test_calls_are_refused_and_logged_alike(both, admin, first, selectors, group
         for log in admin.each("ACL", "LOG")
     )
     assert ours == theirs
+
+
+# ---------------------------------------------------------------------- scripts
+
+
+def test_each_call_of_a_script_is_checked(admin, both):
+    admin("ACL", "SETUSER", "lua", "on", "nopass", "+eval", "+@string", "+@transaction", "~lua:*")
+    with both() as user:
+        user("AUTH", "lua", "any")
+        user("EVAL", PCALL, 1, "other", "PING")
+        for call in ("SET lua:a 1", "GET other", "DEL lua:a", "PING", "TIME", "SELECT 1"):
+            user("EVAL", PCALL, 0, *call.split())
+            user("EVAL", "return redis.acl_check_cmd(unpack(ARGV))", 0, *call.split())
+            admin("EVAL", PCALL, 0, "ECHO", "allowed")
+            for words in (["MULTI"], ["EVAL", PCALL, 0, *call.split()], ["EXEC"]):
+                user(*words)
+    admin("ACL", "DELUSER", "lua")
+
+
+def test_scripts_at_maxmemory(admin):
+    admin("SET", "lua:full", 1)
+    admin("CONFIG", "SET", "maxmemory", 1)
+    try:
+        admin("FUNCTION", "LOAD", LIBRARY)
+        shebangs = [f"#!lua flags={flags}\n" for flags in ("", "allow-oom", "no-writes")]
+        for beginning in ("", "redis.call('DEL', 'none') ", *shebangs):
+            for name in ("GET", "INCR"):
+                admin("EVAL", beginning + PCALL, 0, name, "lua:full")
+    finally:
+        admin("CONFIG", "SET", "maxmemory", 0)

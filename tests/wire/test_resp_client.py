@@ -62,7 +62,7 @@ MALFORMED = {
     "a simple string with a line feed": b"+a\nb\r\n",
     "a simple string with a carriage return": b"+a\rb\r\n",
     "a simple string without end": b"+" + b"a" * 8_192,
-    "arrays in arrays in arrays": b"*1\r\n" * 9,
+    "arrays in arrays in arrays": b"*1\r\n" * 50,
 }
 
 

@@ -148,7 +148,11 @@ def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
 def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     operations = _operations(call, words)
     value: bytes | bytearray = string_in(call, key) or b""
-    written = [(each.field.start // 8, -(-each.field.end // 8)) for each in operations if each.name != b"GET"]
+    written = [
+        (each.field.start // 8, -(-each.field.end // 8))
+        for each in operations
+        if each.name != b"GET"
+    ]
     if not written:
         return [each.field.read(value) for each in operations]
     string = call.database.growing(key, max(stop for _, stop in written), written)

@@ -22,11 +22,14 @@ _OPERATIONS: dict[bytes, Callable[[int, int], int]] = {
 
 MAX_WORK = 4 * 1024 * 1024
 """Commands that look at more bytes are refused, for others wait meanwhile."""
+_BYTES_PER_STEP = 32
 
 
-def _check_work(size: int) -> None:
+def _check_work(call: Call, size: int) -> None:
     if size > MAX_WORK:
         raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
+    if call.is_scripted:
+        call.spend(size // _BYTES_PER_STEP)
 
 
 def parse_offset(call: Call, offset: bytes, unit: int = 1) -> int:
@@ -84,11 +87,11 @@ def _range(length: int, words: tuple[bytes, ...]) -> tuple[int, int]:
     return bits * start, bits * min(end + 1, units)
 
 
-def _bits(value: bytes | bytearray, start: int, end: int) -> int:
+def _bits(call: Call, value: bytes | bytearray, start: int, end: int) -> int:
     """Returns the bits from `start` to before `end` as an integer."""
     if start >= end:
         return 0
-    _check_work((end - start) // 8)
+    _check_work(call, (end - start) // 8)
     number = int.from_bytes(value[start // 8 : -(-end // 8)])
     return number >> -end % 8 & (1 << end - start) - 1
 
@@ -104,7 +107,7 @@ def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
     if len(words) == 1:
         raise CommandError("syntax error")
     value = string_in(call, key) or b""
-    return _bits(value, *_range(len(value), words)).bit_count()
+    return _bits(call, value, *_range(len(value), words)).bit_count()
 
 
 @BITS.command(
@@ -124,7 +127,7 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
     start, end = _range(len(value), words)
     if start >= end:
         return -1
-    found = _bits(value, start, end)
+    found = _bits(call, value, start, end)
     if bit == b"0":
         found ^= (1 << end - start) - 1
     if found:
@@ -147,8 +150,10 @@ def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Rep
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("BITOP NOT must be called with a single source key.")
     values = [string_in(call, key) or b"" for key in keys]
-    _check_work(sum(map(len, values)))
+    _check_work(call, sum(map(len, values)))
     length = max(map(len, values))
+    if call.is_scripted:  # short strings are filled up
+        call.spend(length * (len(values) - 1) // _BYTES_PER_STEP)
     numbers = [int.from_bytes(value) << 8 * (length - len(value)) for value in values]
     if name == b"NOT":
         numbers.append((1 << 8 * length) - 1)

@@ -1,48 +1,9 @@
-"""All commands on the data, by name in capitals."""
+"""All commands that the state machine executes, by name in capitals."""
 
-from quorate.kv import (  # noqa: F401 - add commands to their families
-    bitfields,
-    common_bytes,
-    geo_searches,
-    list_search,
-    sorted_algebra,
-    sorted_ranges,
-    sorted_removal,
-)
-from quorate.kv.bits import BITS
-from quorate.kv.counters import COUNTERS
+from quorate.kv.data_commands import DATA_COMMANDS, DATA_FAMILIES
 from quorate.kv.definition import Command
-from quorate.kv.expiry import EXPIRY
-from quorate.kv.field_expiry import FIELD_EXPIRY
-from quorate.kv.geo import GEO
-from quorate.kv.hashes import HASHES
-from quorate.kv.hyperloglogs import HYPERLOGLOGS
-from quorate.kv.inspection import INSPECTION
-from quorate.kv.keys import KEYS
-from quorate.kv.lists import LISTS
-from quorate.kv.set_algebra import SET_ALGEBRA
-from quorate.kv.sets import SETS
-from quorate.kv.sorted_sets import SORTED_SETS
-from quorate.kv.sorting import SORTING
-from quorate.kv.strings import STRINGS
+from quorate.kv.functions import FUNCTIONS
+from quorate.kv.scripts import SCRIPTS
 
-FAMILIES = (
-    STRINGS,
-    COUNTERS,
-    BITS,
-    LISTS,
-    HASHES,
-    FIELD_EXPIRY,
-    SETS,
-    SET_ALGEBRA,
-    SORTED_SETS,
-    GEO,
-    HYPERLOGLOGS,
-    SORTING,
-    KEYS,
-    EXPIRY,
-    INSPECTION,
-)
-COMMANDS: dict[bytes, Command] = {
-    name: command for family in FAMILIES for name, command in family.commands.items()
-}
+FAMILIES = (*DATA_FAMILIES, SCRIPTS, FUNCTIONS)
+COMMANDS: dict[bytes, Command] = DATA_COMMANDS | SCRIPTS.commands | FUNCTIONS.commands

@@ -106,7 +106,9 @@ class Database:
         "size",
     )
 
-    def __init__(self, clock: Clock, removed: list[Collection | Leftovers], journal: Journal) -> None:
+    def __init__(
+        self, clock: Clock, removed: list[Collection | Leftovers], journal: Journal
+    ) -> None:
         self._journal = journal
         # What each changed key held, and its index in the `Changes.of_some` of that moment.
         self._recorded: dict[bytes, tuple[Stored | None, dict[int, int], int | None]] = {}

@@ -48,12 +48,13 @@ class Command:
     Attributes:
         name: in lower case.
         syntax: see `Syntax`.
-        flags: as Redis names them; `readonly` and `write` decide how it is run.
+        flags: as Redis names them; with `write` or `may_replicate` it goes through the log.
         group: the family that it belongs to.
         summary: one sentence for people.
         level: the least level of a cluster that has it.
         run: executes it; None for a command that concerns a connection or a node, not the data.
         is_write: whether it may change the data.
+        is_scripting: whether it runs or keeps scripts.
         is_slow: whether it may take some milliseconds.
         may_take_long: whether it is slow, or its time and its reply grow with a collection.
         value_option: with it, a write answers with the value that its only key had.
@@ -82,7 +83,8 @@ class Command:
         self.summary = summary
         self.level = level
         self.run = run
-        self.is_write = run is not None and "write" in self.flags
+        self.is_write = run is not None and not {"write", "may_replicate"}.isdisjoint(self.flags)
+        self.is_scripting = group == "scripting"
         self.is_slow = is_slow
         self.may_take_long = is_slow or (level >= COLLECTIONS_LEVEL and "fast" not in self.flags)
         self.value_option = value_option

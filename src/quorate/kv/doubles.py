@@ -50,7 +50,7 @@ def format_double(number: float) -> bytes:
         return f"{number:.0f}".encode()
     text = repr(number)
     has_few_decimals = "e" not in text and "." in text[-7:]
-    if has_few_decimals or 0.001 <= abs(number) < 10_000 or math.isinf(number):
+    if has_few_decimals or 0.001 <= abs(number) < 10_000 or not math.isfinite(number):
         return text.encode()
     sign = "-" if number < 0 else ""
     mantissa, _, power = text.lstrip("-").partition("e")

@@ -15,5 +15,14 @@ class CommandError(Exception):
         self.text = text
 
 
+class TooMuchWorkError(CommandError):
+    """A command would take more steps than are left; see `Call.spend`."""
+
+
+def out_of_memory() -> CommandError:
+    """Returns the error for a write that may add data beyond `maxmemory`."""
+    return CommandError("command not allowed when used memory > 'maxmemory'.", code="OOM")
+
+
 class MalformedError(ValueError):
     """The bytes are not a command, a reply or a section of a table; the text says why."""

@@ -34,6 +34,12 @@ def glob_matches(pattern: bytes, name: bytes) -> bool:
             return False
 
 
+def glob_steps(pattern: bytes, names: list[bytes]) -> int:
+    """Returns about how many steps (`Call.spend`) it can take to match these names."""
+    retried = len(pattern.removesuffix(b"*").partition(b"*")[2])
+    return 2 * len(pattern) * len(names) + retried * sum(map(len, names))
+
+
 def _match_one(pattern: bytes, position: int, byte: int) -> int | None:
     """Where the pattern goes on if its next element describes the byte."""
     if position == len(pattern):

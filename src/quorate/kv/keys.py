@@ -6,7 +6,7 @@ from quorate.kv.collection import Collection
 from quorate.kv.database import Database
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
-from quorate.kv.glob import glob_matches
+from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.keyspace import DATABASES, Call
 from quorate.kv.replies import OK, Reply, SimpleString
 from quorate.kv.scanning import DEFAULT_COUNT, limit_count, parse_cursor
@@ -24,6 +24,7 @@ _MAX_COPIED = 100_000
 """A value with more members would take `COPY` more than about 20 ms."""
 _MAX_MATCHED = 5_000
 """The same for keys that have to be compared with more than the plain beginning of a pattern."""
+_SCANNED_STEPS = 8
 _plain_beginning = re.compile(rb"[^*?\[\\]*").match
 
 
@@ -231,6 +232,9 @@ def scan(call: Call, cursor: bytes) -> Reply:
     assert isinstance(count, int)
     count = limit_count(count, pattern if isinstance(pattern, bytes) else b"")
     following, keys = call.database.scan(start, count)
+    if call.is_scripted:
+        call.spend(_SCANNED_STEPS * min(count, len(call.database)))
+        call.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
     if isinstance(pattern, bytes):
         keys = [key for key in keys if glob_matches(pattern, key)]
     if isinstance(type_, bytes):
@@ -254,6 +258,8 @@ def keys(call: Call, pattern: bytes) -> Reply:
     if len(database) <= _MAX_KEYS:
         found = database.beginning_with(start)
         if rest != b"*" and len(found) <= _MAX_MATCHED:
+            if call.is_scripted:
+                call.spend(glob_steps(rest, found))
             found = [key for key in found if glob_matches(rest, key[len(start) :])]
             rest = b"*"
         if rest == b"*":

@@ -1,12 +1,14 @@
 """All databases of a server, and what a command gets beside its arguments."""
 
+from collections.abc import Callable
 from typing import Final, TypeVar
 
 from quorate.kv.changes import Changes
 from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, TooMuchWorkError
 from quorate.kv.journal import Journal
+from quorate.kv.script_store import ScriptStore
 from quorate.kv.syntax import Options
 from quorate.kv.values import Leftovers, wrong_type
 
@@ -71,6 +73,7 @@ class Keyspace:
     Attributes:
         clock: by which keys expire.
         databases: by number.
+        scripts: and libraries of functions.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
     """
@@ -79,17 +82,25 @@ class Keyspace:
         self.max_value_bytes = max_value_bytes
         self.max_memory = 0
         self.clock = Clock()
+        self.scripts = ScriptStore()
         self._removed: list[Collection | Leftovers] = []
         self._dropped: list[Database] = []
         self._journal = Journal()
         self._marks = (0, 0, NEVER)
         self._old_databases: list[tuple[Database, Changes]] = []
-        self.databases = [Database(self.clock, self._removed, self._journal) for _ in range(DATABASES)]
+        self.databases = [
+            Database(self.clock, self._removed, self._journal) for _ in range(DATABASES)
+        ]
 
     @property
     def size(self) -> int:
         """The computed memory of all keys, in bytes."""
         return sum(database.size for database in self.databases)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether `max_memory` refuses writes."""
+        return 0 < self.max_memory < self.size
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""
@@ -183,11 +194,15 @@ class Call:
         max_reply_bytes: a reply must not be larger.
         level: in force.
         steps: how much work the command, or its transaction, has done.
+        is_scripted: whether a script has called the command.
+        check_permission: for scripts, `User.check` of the sender; None if it may do everything.
     """
 
     __slots__ = (
+        "check_permission",
         "database",
         "index",
+        "is_scripted",
         "keyspace",
         "level",
         "max_reply_bytes",
@@ -207,6 +222,8 @@ class Call:
         self.max_reply_bytes = 0
         self.level = 1
         self.steps = 0
+        self.is_scripted = False
+        self.check_permission: Callable[..., None] | None = None
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
         """Returns the collection in a key; a new, empty one if the key does not exist.
@@ -231,7 +248,7 @@ class Call:
         timeout. Steps follow from the data and the arguments alone.
         """
         if self.steps + steps > MAX_STEPS:
-            raise CommandError(
+            raise TooMuchWorkError(
                 "too many members for one command or transaction: take them in parts, by ranges "
                 "or with HSCAN, SSCAN or ZSCAN"
             )

@@ -13,7 +13,7 @@ from quorate.kv.access import categories_of
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Command
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.keyspace import (
     DEFAULT_MAX_VALUE_BYTES,
     LARGEST_VALUE_BYTES,
@@ -45,11 +45,13 @@ class KeyValueMachine:
 
     Attributes:
         users: as of the last entry; read-only.
+        script_notes: what scripts have left for the node.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.dropped_reply = DROPPED_REPLY
         self._keyspace = Keyspace(max_value_bytes)
+        self.script_notes = self._keyspace.scripts.notes
         self._level = 1
         self._position = 0  # of the last command in its entry
         self._queries = 0
@@ -131,8 +133,8 @@ class KeyValueMachine:
         return OK_REPLY
 
     def _check_memory(self, command: Command) -> None:
-        if "denyoom" in command.flags and self._keyspace.size > self._keyspace.max_memory:
-            raise CommandError("command not allowed when used memory > 'maxmemory'.", code="OOM")
+        if "denyoom" in command.flags and self._keyspace.is_full:
+            raise out_of_memory()
 
     def _set_users(self, users: Users) -> None:
         self.users = users
@@ -154,8 +156,11 @@ class KeyValueMachine:
     def _execute_transaction(self, transaction: Transaction) -> bytes:
         if self._level == 1 or not transactions.is_valid(transaction, self._keyspace, self._level):
             return level1.MALFORMED
+        self._call.check_permission = None
         if self._must_check(transaction.user):
-            transactions.check(transaction, self.users.find(transaction.user))
+            user = self.users.find(transaction.user)
+            transactions.check(transaction, user)
+            self._call.check_permission = user.check
         if self._keyspace.max_memory:
             for _, words in transaction.calls:
                 self._check_memory(transactions.TRANSACTED[words[0]])
@@ -179,8 +184,10 @@ class KeyValueMachine:
             call = self._begin(request.database)
         except IndexError:
             return level1.MALFORMED
+        call.check_permission = None
         if self._must_check(request.user):
-            self.users.find(request.user).check(command, words)
+            call.check_permission = check = self.users.find(request.user).check
+            check(command, words)
         if self._keyspace.max_memory:
             self._check_memory(command)
         if command.level >= COLLECTIONS_LEVEL:

@@ -97,6 +97,11 @@ def keys_to_store(words: list[bytes]) -> UsedKeys:
     return [(words[1], WRITE), *_counted_keys(words, 2, READ)]
 
 
+def keys_of_script(words: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME script numkeys [key ...]`. A name with `_RO` only reads them."""
+    return _counted_keys(words, 2, READ if words[0].upper().endswith(b"_RO") else READ | WRITE)
+
+
 def _counted_keys(words: list[bytes], position: int, rights: int) -> UsedKeys:
     """Returns no keys for a wrong number: the command refuses that before it touches a key."""
     try:

@@ -52,14 +52,14 @@ class Shaped(msgspec.Struct, frozen=True, gc=False):
     """A reply that is a flat array in RESP2."""
 
     shape: Shape
-    items: Sequence[bytes | int | float | None]
+    items: "Sequence[Reply]"
 
 
 Reply: TypeAlias = (
     "int | float | bytes | str | ErrorReply | SimpleString | NullArray | DoubleText | Shaped "
     "| Sequence[Reply] | Mapping[str, Reply] | None"
 )
-"""What a command answers. A str is sent as a bulk string in UTF-8."""
+"""What a command answers. A str is sent as a bulk string in UTF-8. Only scripts give a bool."""
 
 OK = SimpleString("OK")
 NULL_ARRAY = NullArray()

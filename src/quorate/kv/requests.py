@@ -102,6 +102,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 
 _STATUS, _ERROR, _NULL_ARRAY, _DOUBLE_TEXT = 1, 2, 3, 4  # MessagePack extensions, as is `Shape`
 _SHAPES = frozenset(Shape)
+_PLAIN = frozenset({bytes, int, float, type(None)})
 
 
 def _unpack(code: int, data: memoryview) -> Reply:
@@ -119,9 +120,9 @@ def _unpack(code: int, data: memoryview) -> Reply:
 
 
 _encoder = msgspec.msgpack.Encoder()
-_items_decoder = msgspec.msgpack.Decoder(list[bytes | int | float | None])
+_items_decoder = msgspec.msgpack.Decoder(list[Any], ext_hook=_unpack)
 _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec.msgpack.Decoder(
-    int | Failure | Answer | None, ext_hook=_unpack
+    bool | int | Failure | Answer | None, ext_hook=_unpack
 )
 
 
@@ -149,7 +150,8 @@ def _pack(reply: Reply) -> object:
         case bytes() | None | int() | float() | str():
             return reply
         case Shaped(shape, items):
-            return msgspec.msgpack.Ext(int(shape), _encoder.encode(items))
+            packed = items if _PLAIN.issuperset(map(type, items)) else _pack(items)
+            return msgspec.msgpack.Ext(int(shape), _encoder.encode(packed))
         case DoubleText(digits):
             return msgspec.msgpack.Ext(_DOUBLE_TEXT, digits)
         case SimpleString(text):
@@ -172,7 +174,7 @@ def decode_reply(data: bytes) -> Reply:
     """
     try:
         reply = _reply_decoder.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise MalformedError(f"not a reply: {error}") from error
     match reply:
         case None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.kv.database import MAX_SCANNED_BYTES
 from quorate.kv.errors import CommandError
-from quorate.kv.glob import glob_matches
+from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.keyed import Keyed, ValueT
@@ -70,7 +70,7 @@ def scan_members(
     retried = len(pattern.removesuffix(b"*").partition(b"*")[2])
     following, members = next_page(call, collection, cursor, count, max(1, retried))
     compared = len(pattern) * len(members) + retried * sum(map(len, members))
-    call.spend(compared // _COMPARED_PER_STEP)
+    call.spend(glob_steps(pattern, members) if call.is_scripted else compared // _COMPARED_PER_STEP)
     found: list[bytes] = []
     for member in members:
         value = collection.value_at(member, call.keyspace.clock.now_ms)

@@ -14,6 +14,7 @@ from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Keyspace
 from quorate.kv.list_value import List
 from quorate.kv.packing import unpack
+from quorate.kv.script_store import Library, SavedScript
 from quorate.kv.set_value import Set
 from quorate.kv.sorted_value import SortedSet
 from quorate.kv.users import Users
@@ -42,6 +43,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         changes: when the keys changed; only in the last section of each database.
         users: in a section of their own, if they have ever changed.
         max_memory: in a section of its own, if there is a limit.
+        script: or a library, each in a section of its own.
     """
 
     max_value_bytes: int
@@ -51,6 +53,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     changes: Changes | None = None
     users: Users | None = None
     max_memory: int = 0
+    script: SavedScript | Library | None = None
 
 
 _NO_CHANGES = Changes()
@@ -67,12 +70,15 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
     ]
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
     max_memory = keyspace.max_memory
+    scripts = keyspace.scripts.saved()
 
     def sections() -> Iterator[bytes]:
         if users.index:
             yield _encoder.encode((*head, 0, [], None, users))
         if max_memory:
             yield _encoder.encode((*head, 0, [], None, None, max_memory))
+        for script in scripts:
+            yield _encoder.encode((*head, 0, [], None, None, 0, script))
         for database, walk, changes in walks:
             items: list[object] = []
             size = 0
@@ -122,7 +128,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     try:
         contents = _decoder.decode(section)
         database = keyspace.databases[contents.database]
-    except (msgspec.DecodeError, IndexError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, IndexError) as error:
         raise MalformedError(f"not a section of a keyspace: {error}") from error
     keyspace.max_value_bytes = contents.max_value_bytes
     keyspace.clock.now_ms = contents.time_ms
@@ -136,6 +142,8 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             raise MalformedError(f"not a part of a collection: {error}") from error
     if contents.max_memory:
         keyspace.max_memory = contents.max_memory
+    if contents.script is not None:
+        keyspace.scripts.restore(contents.script)
     if contents.changes is not None:
         database.changes = contents.changes
     return contents.users
@@ -148,6 +156,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(users))
     if keyspace.max_memory:
         checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
+    for script in keyspace.scripts.saved():
+        checksum.update(_encoder.encode(script))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))

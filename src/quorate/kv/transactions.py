@@ -7,12 +7,14 @@ command that fails changes nothing, and the others take effect all the same.
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.common_bytes import lcs_work
-from quorate.kv.definition import Command, Family
+from quorate.kv.constant_commands import CONSTANTS
+from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.inspection import MAX_SAMPLES, inspected_members
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import Call, Keyspace
-from quorate.kv.replies import OK, ErrorReply, Reply, Shaped, SimpleString
+from quorate.kv.replies import ErrorReply, Reply
+from quorate.kv.reply_size import reply_bytes
 from quorate.kv.requests import Transaction
 from quorate.kv.users import User
 from quorate.kv.values import String
@@ -27,30 +29,6 @@ _WORK_PER_MEMBER = 100
 _SCANNED_KEYS = 1_000
 _COPIED_PER_WORK = 4
 """Bytes are copied faster than bits are counted."""
-
-CONSTANTS = Family("internal")
-"""Commands that have nothing to do with the data, as they are executed in a transaction."""
-
-
-@CONSTANTS.command("ECHO message", "readonly", "")
-def echo(_: Call, message: bytes) -> Reply:
-    return message
-
-
-@CONSTANTS.command("PING [message]", "readonly", "")
-def ping(_: Call, *message: bytes) -> Reply:
-    return message[0] if message else SimpleString("PONG")
-
-
-@CONSTANTS.command("SELECT index", "readonly", "")
-def select(_: Call, __: int) -> Reply:
-    return OK
-
-
-@CONSTANTS.command("UNWATCH", "readonly", "")
-def unwatch(_: Call) -> Reply:
-    return OK
-
 
 TRANSACTED: dict[bytes, Command] = COMMANDS | CONSTANTS.commands
 """The commands that a transaction may have, by name in capitals."""
@@ -115,7 +93,7 @@ def execute(call: Call, words: list[bytes], budget: Budget) -> Reply:
         if key is not None:  # this write must not take effect if its reply is refused
             call.check_reply(_length(call, key))
         reply = command.execute(call, words)
-        size = _size(reply)
+        size = reply_bytes(reply)
         if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
             call.check_reply(size)
     except CommandError as error:
@@ -155,11 +133,3 @@ def _work(call: Call, command: Command, words: list[bytes]) -> int:
             return _WORK_PER_KEY * _SCANNED_KEYS
         case _:
             return 0
-
-
-def _size(reply: Reply) -> int:
-    if isinstance(reply, bytes):
-        return len(reply)
-    if isinstance(reply, Shaped):
-        return _size(reply.items)
-    return sum(map(_size, reply)) if isinstance(reply, list | tuple) else 0

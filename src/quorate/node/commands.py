@@ -15,6 +15,7 @@ from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
 from quorate.kv.requests import SetMaxMemory, Transaction, Watched, encode_request
+from quorate.kv.scripts import cost_keys
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
@@ -285,6 +286,8 @@ class Parser:
                 self._check(command, words, size)
             if command.is_write:
                 encoded = encode_write(command, words, database, state.user)
+                if command.is_scripting:
+                    return Write(encoded, None, cost_keys([(database, words)]))
                 if is_plain and command.value_option != ALWAYS:
                     return Write(encoded)
                 return Write(encoded, _length_of_returned(command, words, database))
@@ -308,7 +311,7 @@ class Parser:
             case "quorate.ask":
                 return self._ask(words, state)
             case "quorate.exec":
-                return Write(*self._transaction(words, state))
+                return self._transaction(words, state)
             case "quorate.read" | "quorate.type" | "quorate.watch":
                 self._check_sizes(command, words)
                 database = state.chosen_database(databases_at(self.level))
@@ -379,11 +382,12 @@ class Parser:
             raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
         return command
 
-    def _transaction(self, words: Arguments, state: ConnectionState) -> tuple[bytes, Query | None]:
-        """Returns `QUORATE.EXEC` for the log, and a query for the length of its reply."""
+    def _transaction(self, words: Arguments, state: ConnectionState) -> Write:
+        """Returns the write of a `QUORATE.EXEC`."""
         database = state.chosen_database(databases_at(self.level))
         transaction = self.transaction(words, database, state.user)
-        return encode_request(transaction), length_of_reply(transaction.calls)
+        calls = transaction.calls
+        return Write(encode_request(transaction), length_of_reply(calls), cost_keys(calls))
 
     def transaction(self, words: Arguments, database: int | None, user: str) -> Transaction:
         """Parses `QUORATE.EXEC`.
@@ -448,18 +452,23 @@ class Parser:
         command = find_command(write, self.level)
         if command.name == "quorate.exec":
             command.syntax.check_length(write)
-            encoded, returned = self._transaction(write, state)
+            whole = self._transaction(write, state)
+            encoded, returned, scripts = whole.command, whole.returned, whole.scripts
         elif command.is_write:
             self._check(command, write, size)
             encoded = encode_write(command, write, database, state.user)
             returned = _length_of_returned(command, write, database)
+            scripts = cost_keys([(database, write)]) if command.is_scripting else ()
         else:
             raise CommandError(f"ONCE takes a write command; '{printable(words[4])}' is none")
         if seq <= acked and self.level >= USERS_LEVEL:
             encoded, returned = b"", None  # never executed, and not checked for permissions
         submission = Submission(session, acked, seq, (encoded,), session_owner(state))
         return Call(
-            submission, returned, state.login is not None and state.login.user == DEFAULT_ID
+            submission,
+            returned,
+            state.login is not None and state.login.user == DEFAULT_ID,
+            scripts=scripts,
         )
 
     def _ask(self, words: Arguments, state: ConnectionState) -> Question:

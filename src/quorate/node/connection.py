@@ -91,6 +91,7 @@ class Connection:
         is_incomplete: whether only the beginning of a request has arrived.
         awaited: while this has no reply, later requests are not looked at.
         hold: while this is not 0, neither; see `holds`.
+        is_paced: whether the first request of the backlog waits in `script_pace`.
         received: how many requests have arrived.
         clearance: belongs to the guard.
         closing: no more requests are taken, and the connection ends when all are answered.
@@ -124,6 +125,7 @@ class Connection:
         self.is_incomplete = False
         self.awaited: Slot | None = None
         self.hold = 0
+        self.is_paced = False
         self.received = 0
         self.clearance = Clearance()
         self.closing = False
@@ -192,7 +194,7 @@ class Connection:
         """Whether something can be done for this client at once."""
         return (
             (bool(self.unread) and not self.is_full)
-            or (bool(self.backlog) and self.may_begin(self.backlog[0][0]))
+            or (bool(self.backlog) and not self.is_paced and self.may_begin(self.backlog[0][0]))
             or (self.room > 0 and self.next_ready_read() is not None)
         )
 
@@ -228,7 +230,8 @@ class Connection:
         """Returns how many reads lead the backlog, and whether a write behind them may begin."""
         for count, (request, _) in enumerate(self.backlog):
             if not isinstance(request, Read):
-                return count, isinstance(request, Write) and self.may_begin(request)
+                is_plain = isinstance(request, Write) and not request.scripts
+                return count, is_plain and self.may_begin(request)
         return len(self.backlog), False
 
     def new_slot(self, request: Request, *, size: int, now: int) -> Slot:

@@ -26,6 +26,7 @@ from quorate.node.pending_requests import PendingRequests
 from quorate.node.read_pace import ReadPace
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
+from quorate.node.script_log import ScriptLog
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
@@ -63,6 +64,7 @@ class Gateway:
         self._active: dict[int, Connection] = {}  # for which something can be done now
         self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._connection_ids = count(1)
+        self._script_log = ScriptLog()
         self._pace = ReadPace(replica)
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
@@ -279,6 +281,8 @@ class Gateway:
         """
         self._guard.refusal = refusal
         self._follow_users(ready, now, can_submit=can_submit)
+        if lines := self._script_log.take_lines(self._replica.state.machine, now):
+            ready.audit = (*ready.audit, *lines)
         self._holds.release_due(now)
         dispatcher = self._dispatcher
         dispatcher.finish_transactions(now)

@@ -119,6 +119,7 @@ class Guard:
         if has_users and not is_present:
             is_write = (
                 "write" in command.flags
+                or command.is_write
                 or name in CHANGES
                 or (name == "config|set" and sets_max_memory(words, self._parser.level))
             )

@@ -4,17 +4,16 @@ Rules may name them, so that users can be copied from a Redis.
 """
 
 _COMMANDS = """
-asking bgrewriteaof blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster dump eval
-eval_ro evalsha evalsha_ro failover fcall fcall_ro function latency lolwut migrate module monitor
-pfdebug pfselftest psubscribe psync publish pubsub punsubscribe readonly readwrite replconf
-replicaof restore restore-asking save script shutdown slaveof slowlog spublish ssubscribe subscribe
-sunsubscribe sync unsubscribe waitaof xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending
-xrange xread xreadgroup xrevrange xsetid xtrim
+asking bgrewriteaof blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster dump
+failover latency lolwut migrate module monitor pfdebug pfselftest psubscribe psync publish pubsub
+punsubscribe readonly readwrite replconf replicaof restore restore-asking save shutdown slaveof
+slowlog spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof xack xadd xautoclaim
+xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim
 """
 _SUBCOMMANDS = """
 client|caching client|getredir client|pause client|tracking client|trackinginfo client|unblock
 command|getkeys command|getkeysandflags command|list memory|doctor memory|malloc-stats memory|purge
-memory|stats
+memory|stats script|debug
 """
 
 MISSING_COMMANDS = frozenset(_COMMANDS.split())

@@ -21,6 +21,7 @@ from quorate.node.reads_with_writes import ReadsWithWrites
 from quorate.node.records import PendingQuestion, PendingRead, PendingWrite
 from quorate.node.requests import Call, Question, Read, ReadBeforeWrite, Request, Write
 from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.script_pace import ScriptPace
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
@@ -73,6 +74,7 @@ class PendingRequests:
         self._memory = memory
         self._active = active
         self._calls = Calls(limits)
+        self._script_pace = ScriptPace(replica)
         self._questions = Questions()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
@@ -120,7 +122,11 @@ class PendingRequests:
         if self._joinable is not None and self._join(self._joinable, connection, request, size):
             return
         slot = connection.new_slot(request, size=size, now=now)
-        if not connection.backlog and connection.may_begin(request):
+        if (
+            not connection.backlog
+            and connection.may_begin(request)
+            and (not request.scripts or self._script_pace.admit(slot, request.scripts))
+        ):
             self._begin(request, slot)
         else:
             self._unanswered[slot] = None
@@ -135,6 +141,7 @@ class PendingRequests:
         slot = before.slot
         if (
             not isinstance(request, Write)
+            or request.scripts
             or slot is not connection.last_slot
             or slot.is_muted != bool(connection.state.muted_requests)
             or slot.size + size > MAX_JOINED_BYTES
@@ -178,9 +185,19 @@ class PendingRequests:
                     self._begin_with_write(connection, sizes, now)
                     continue
             for _ in range(max(1, reads)):
-                if not connection.may_begin(connection.backlog[0][0]):
+                request, slot = connection.backlog[0]
+                if not connection.may_begin(request):
+                    return
+                if request.scripts and not self._script_pace.admit(slot, request.scripts):
                     return
                 self._begin(*self._take_from_backlog(connection, now))
+
+    def _begin_admitted(self, now: int) -> None:
+        """Begins the scripts that have waited for their turn."""
+        while admitted := self._script_pace.take_admitted():
+            for slot in admitted:
+                self._begin(*self._take_from_backlog(slot.connection, now))
+                self.begin_backlog(slot.connection, now)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, Slot]:
         """Removes the first request of a backlog. Its timeout counts from now."""
@@ -219,6 +236,8 @@ class PendingRequests:
         Returns:
             Whether there were new reads.
         """
+        if self._script_pace.waiting:
+            self._begin_admitted(now)
         if self._needs_commit_index:
             # A write was answered by the leader, but this follower has not learnt yet that it is
             # committed, and cannot answer the reads before it. A read index tells.
@@ -307,6 +326,9 @@ class PendingRequests:
         for slot in settled:
             self._unanswered.pop(slot, None)
             self._memory.pending_bytes -= slot.size
+        if self._script_pace.running:
+            for slot in settled:
+                self._script_pace.remove(slot)
         return settled
 
     def write_settled(self, connection: Connection) -> None:
@@ -317,6 +339,7 @@ class PendingRequests:
     def forget(self, connection: Connection) -> None:
         """Forgets the requests of a client that has disconnected, unless they are under way."""
         for slot in connection.slots_not_running():
+            self._script_pace.remove(slot)
             self._memory.pending_bytes -= slot.size
             self._unanswered.pop(slot, None)
 
@@ -365,7 +388,7 @@ class PendingRequests:
 
         A request's time begins when it begins, so that a long pipeline gets the time that it takes.
         But when one request of a connection has timed out, those that have waited behind it for as
-        long are abandoned too.
+        long are abandoned too, and so are the scripts that have waited for a script.
         """
         timeout_us = self._limits.command_timeout_us
         while self._unanswered:
@@ -378,10 +401,16 @@ class PendingRequests:
                 self._unanswered.move_to_end(slot)
                 continue
             self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
-            while connection.backlog and connection.backlog[0][1].arrived_at + timeout_us <= now:
-                self._refuse_first_of_backlog(
-                    connection, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
-                )
+            self._refuse_backlog(connection, arrived_by=now - timeout_us)
+            if slot in self._script_pace.running:
+                for waiting in [*self._script_pace.waiting]:
+                    self._refuse_backlog(waiting.connection, arrived_by=now - timeout_us)
+
+    def _refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
+        while connection.backlog and connection.backlog[0][1].arrived_at <= arrived_by:
+            self._refuse_first_of_backlog(
+                connection, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
+            )
 
     def _makes_progress(self, slot: Slot, now: int) -> bool:
         """Whether large data is on its way that this request may be part of, or wait for."""
@@ -451,6 +480,7 @@ class PendingRequests:
         self, connection: Connection, *, write_refusal: bytes, read_refusal: bytes
     ) -> None:
         _, slot = connection.backlog[0]
+        self._script_pace.remove(slot)
         self._unanswered.pop(slot, None)
         self._memory.pending_bytes -= slot.size
         connection.refuse_first_of_backlog(read_refusal if slot.kind is Read else write_refusal)

@@ -43,6 +43,7 @@ class Read(msgspec.Struct, frozen=True, gc=False):
     """
 
     returned: ClassVar[None] = None
+    scripts: ClassVar[tuple[int, ...]] = ()
     query: Query
     reply: Callable[[Any], Reply] = _as_is
     may_take_long: bool = False
@@ -58,10 +59,12 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         command: encoded for the state machine.
         returned: asks for the length of the value that is the reply; None for any other reply.
+        scripts: the `cost_keys` of the scripts in it.
     """
 
     command: bytes
     returned: Query | None = None
+    scripts: tuple[int, ...] = ()
 
 
 class Call(msgspec.Struct, frozen=True, gc=False):
@@ -72,12 +75,14 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         returned: see `Write`.
         has_two_encodings: whether the session may know the write by `writes.other_encoding`.
         batch_errors: of `QUORATE.BATCH` only: the replies to refused commands, by position.
+        scripts: see `Write`.
     """
 
     operation: Operation
     returned: Query | None = None
     has_two_encodings: bool = False
     batch_errors: dict[int, bytes] | None = None
+    scripts: tuple[int, ...] = ()
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
@@ -90,6 +95,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     """
 
     returned: ClassVar[None] = None
+    scripts: ClassVar[tuple[int, ...]] = ()
     member: int
     command: tuple[bytes, ...]
     login: tuple[bytes, bytes] | None = None

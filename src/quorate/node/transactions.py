@@ -16,6 +16,7 @@ from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.replies import OK, ErrorReply, Reply
 from quorate.kv.requests import Transaction, Watched, encode_request
+from quorate.kv.scripts import cost_keys
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.requests import Read, Write
 from quorate.wire.resp_reply import encode_simple_string
@@ -166,7 +167,9 @@ class TransactionState:
             return None
         transaction = Transaction(user, [*self.watched.values()], queue.calls)
         self.end()
-        return Write(encode_request(transaction), length_of_reply(queue.calls))
+        return Write(
+            encode_request(transaction), length_of_reply(queue.calls), cost_keys(queue.calls)
+        )
 
     def end(self) -> None:
         """Forgets the transaction and the watched keys."""

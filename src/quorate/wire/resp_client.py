@@ -20,7 +20,7 @@ from quorate.wire.resp_patterns import read_number
 ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"
 """Simple and bulk strings are both bytes; null is None; an array is a list."""
 
-_MAX_DEPTH = 8  # of arrays within arrays; no reply to a Clerk has more than three
+_MAX_DEPTH = 40  # of arrays within arrays; the result of a script has up to 32
 _MAX_LINE_BYTES = 8 * 1024  # of a simple string or an error
 _INCOMPLETE = object()
 

@@ -18,6 +18,8 @@ OK: Final = b"+OK\r\n"
 _INTEGER = b":%d\r\n"  # with a literal format, mypyc never frees a number of 63 bits
 _NULL = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY = {2: b"*-1\r\n", 3: b"_\r\n"}
+_TRUE = {2: b":1\r\n", 3: b"#t\r\n"}
+_FALSE = {2: b":0\r\n", 3: b"#f\r\n"}
 _one_line = str.maketrans("\r\n", "  ")  # as Redis does with what it quotes in an error
 
 
@@ -52,11 +54,13 @@ def encode_error(code: str, text: str) -> bytes:
     return line.translate(_one_line).encode(errors="replace") + b"\r\n"
 
 
-def encode_reply(reply: Reply, version: RespVersion) -> bytes:
+def encode_reply(reply: Reply, version: RespVersion) -> bytes:  # noqa: PLR0912 - one for each type
     """Encodes any reply. In RESP2 a mapping becomes an array of keys, each before its value."""
     if isinstance(reply, bytes):  # by far the most frequent
         return encode_bulk(reply)
     match reply:
+        case bool():
+            return _TRUE[version] if reply else _FALSE[version]
         case int():
             return encode_integer(reply)
         case float():

@@ -1,0 +1,175 @@
+"""The commands on Lua scripts. All go through the log, so every node has and runs every script."""
+
+from functools import partial
+from typing import Final
+from zlib import crc32
+
+from quorate.kv.definition import Family
+from quorate.kv.errors import CommandError
+from quorate.kv.keyspace import Call
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS
+from quorate.kv.parsing import keys_of_script
+from quorate.kv.replies import OK, Reply
+from quorate.kv.script_host import ScriptHost, spend
+from quorate.kv.script_store import SCRIPTS_LEVEL, SavedScript, sha_of
+from quorate.kv.shebang import script_flags
+from quorate.kv.subcommands import Subcommands
+from quorate.kv.syntax import parse_integer
+
+SCRIPTS = Family("scripting", "Scripts")
+running_command = partial(
+    Family.command,
+    flags="noscript may_replicate movablekeys",
+    level=SCRIPTS_LEVEL,
+    is_raw=True,
+    keys=keys_of_script,
+)
+_running = partial(running_command, SCRIPTS)
+_SCRIPT = Subcommands("SCRIPT")
+
+_SHA_BYTES: Final = 40
+_RUNNING: Final = frozenset({b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"})
+_NEVER_ESTIMATED: Final = -1
+
+
+def cost_keys(calls: list[tuple[int, list[bytes]]]) -> tuple[int, ...]:
+    """Returns the keys in `ScriptNotes.estimates` of those calls that run or compile scripts."""
+    keys: list[int] = []
+    for _, words in calls:
+        name = words[0]
+        if name in _RUNNING:
+            keys.append(crc32(words[1]))
+        elif name == b"FUNCTION" or (name == b"SCRIPT" and words[1].upper() == b"LOAD"):
+            keys.append(_NEVER_ESTIMATED)
+    return tuple(keys)
+
+
+def split_keys(count: int, words: tuple[bytes, ...]) -> tuple[list[bytes], list[bytes]]:
+    """Returns `KEYS` and `ARGV`."""
+    if count > len(words):
+        raise CommandError("Number of keys can't be greater than number of args")
+    if count < 0:
+        raise CommandError("Number of keys can't be negative")
+    return [*words[:count]], [*words[count:]]
+
+
+def compile_source(call: Call, source: bytes, *, is_library: bool) -> None:
+    """Raises `CommandError` if a text does not compile, which counts as a whole script."""
+    spend(call, 1)
+    steps = MAX_SCRIPT_STEPS
+    try:
+        steps = call.keyspace.scripts.sandbox.check(source, is_library=is_library)
+    finally:
+        call.steps += steps
+
+
+def _keep(call: Call, sha: bytes, source: bytes, *, is_loaded: bool) -> SavedScript:
+    """Adds a script to the store, if it compiles."""
+    store = call.keyspace.scripts
+    script = store.use(sha)
+    if script is not None and (script.is_loaded or not is_loaded):
+        return script
+    flags = script_flags(source)
+    if script is None:
+        compile_source(call, source, is_library=False)
+    script = SavedScript(source, flags, is_loaded)
+    store.add(sha, script)
+    return script
+
+
+def _eval(
+    call: Call, source: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+) -> Reply:
+    keys, arguments = split_keys(parse_integer(numkeys), words)
+    sha = sha_of(source)
+    script = _keep(call, sha, source, is_loaded=False)
+    run = partial(call.keyspace.scripts.sandbox.run_script, script.source, sha, keys, arguments)
+    return ScriptHost(call, script.flags, is_read_only=is_read_only).run(run, crc32(source))
+
+
+def _evalsha(
+    call: Call, sha: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+) -> Reply:
+    if len(sha) == _SHA_BYTES:
+        keys, arguments = split_keys(parse_integer(numkeys), words)
+        script = call.keyspace.scripts.use(sha.lower())
+        if script is not None:
+            run = partial(
+                call.keyspace.scripts.sandbox.run_script,
+                script.source,
+                sha.lower(),
+                keys,
+                arguments,
+            )
+            return ScriptHost(call, script.flags, is_read_only=is_read_only).run(run, crc32(sha))
+    raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
+
+
+@_running(
+    "EVAL script numkeys [key ...] [argument ...]",
+    summary="Runs a Lua script at one instant, and keeps it for `EVALSHA`.",
+)
+def eval_(call: Call, source: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _eval(call, source, numkeys, words, is_read_only=False)
+
+
+@_running(
+    "EVAL_RO script numkeys [key ...] [argument ...]",
+    summary="As `EVAL`, and the script cannot write.",
+)
+def eval_ro(call: Call, source: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _eval(call, source, numkeys, words, is_read_only=True)
+
+
+@_running(
+    "EVALSHA sha1 numkeys [key ...] [argument ...]",
+    summary="Runs the script that has this SHA-1, or answers `NOSCRIPT`.",
+)
+def evalsha(call: Call, sha: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _evalsha(call, sha, numkeys, words, is_read_only=False)
+
+
+@_running(
+    "EVALSHA_RO sha1 numkeys [key ...] [argument ...]",
+    summary="As `EVALSHA`, and the script cannot write.",
+)
+def evalsha_ro(call: Call, sha: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _evalsha(call, sha, numkeys, words, is_read_only=True)
+
+
+@SCRIPTS.command(
+    "SCRIPT subcommand [argument ...]",
+    "noscript may_replicate",
+    "`LOAD script` keeps a script and answers its SHA-1. `EXISTS sha1 [sha1 ...]` answers 1 or 0 "
+    "for each. `FLUSH` removes all. `KILL` answers `NOTBUSY`.",
+    level=SCRIPTS_LEVEL,
+    is_raw=True,
+    subcommands={"exists flush help kill load": "scripting"},
+)
+def script_(call: Call, *words: bytes) -> Reply:
+    return _SCRIPT.execute(call, words)
+
+
+@_SCRIPT.define("EXISTS sha1 [sha1 ...]", "Return 1 for each script that is kept, and else 0.")
+def exists(call: Call, *shas: bytes) -> Reply:
+    return [int(call.keyspace.scripts.use(sha.lower()) is not None) for sha in shas]
+
+
+@_SCRIPT.define("FLUSH [ASYNC | SYNC]", "Remove all scripts.")
+def flush(call: Call, *mode: bytes) -> Reply:
+    if [word.upper() for word in mode] not in ([], [b"ASYNC"], [b"SYNC"]):
+        raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
+    call.keyspace.scripts.flush_scripts()
+    return OK
+
+
+@_SCRIPT.define("KILL", "Return an error: a script that takes too long ends by itself.")
+def kill(_: Call) -> Reply:
+    raise CommandError("No scripts in execution right now.", code="NOTBUSY")
+
+
+@_SCRIPT.define("LOAD script", "Keep a script for EVALSHA, and return its SHA-1.")
+def load(call: Call, source: bytes) -> Reply:
+    sha = sha_of(source)
+    _keep(call, sha, source, is_loaded=True)
+    return sha

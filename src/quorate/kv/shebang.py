@@ -1,0 +1,78 @@
+"""The first line of a script or a library, such as `#!lua flags=no-writes`."""
+
+import re
+
+from quorate.kv.errors import CommandError
+
+FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys")
+"""Only the first two have an effect."""
+
+_MAX_LINE_BYTES = 1024
+_WORD = re.compile(rb"""(?=\S)([^\s"']*+)(?:"([^"]*)"|'([^']*)')?(?:\s+|$)""")
+_is_name = re.compile(rb"\w+").fullmatch
+
+
+def shown(word: bytes) -> str:
+    """Returns the beginning of a word for an error."""
+    return word[:128].decode(errors="replace")
+
+
+def _words(source: bytes, *, if_endless: str, if_malformed: str) -> list[bytes]:
+    """Splits the first line. The end of a word may stand in quotes."""
+    end = source.find(b"\n", 0, _MAX_LINE_BYTES)
+    if end < 0:
+        raise CommandError(if_endless)
+    words, position = [], 0
+    while position < end:
+        found = _WORD.match(source, position, end)
+        if found is None:
+            raise CommandError(if_malformed)
+        words.append(b"".join(found.groups(b"")))
+        position = found.end()
+    return words
+
+
+def script_flags(source: bytes) -> tuple[str, ...] | None:
+    """Returns the flags of a script; None if it has no such line."""
+    if not source.startswith(b"#!"):
+        return None
+    engine, *options = _words(
+        source, if_endless="Invalid script shebang", if_malformed="Invalid engine in script shebang"
+    )
+    if engine != b"#!lua":
+        raise CommandError(f"Unexpected engine in script shebang: {shown(engine)}")
+    given = set()
+    for option in options:
+        if not option.startswith(b"flags="):
+            raise CommandError(f"Unknown lua shebang option: {shown(option)}")
+        listed = option.removeprefix(b"flags=")
+        for flag in map(shown, listed.split(b",") if listed else []):
+            if flag not in FLAGS:
+                raise CommandError(f"Unexpected flag in script shebang: {flag}")
+            given.add(flag)
+    return tuple(flag for flag in FLAGS if flag in given)
+
+
+def library_name(source: bytes) -> bytes:
+    """Returns the name that a library gives itself."""
+    if not source.startswith(b"#!"):
+        raise CommandError("Missing library metadata")
+    invalid = "Invalid library metadata"
+    engine, *options = _words(source, if_endless=invalid, if_malformed=invalid)
+    name = None
+    for option in options:
+        if not option.lower().startswith(b"name="):
+            raise CommandError(f"Invalid metadata value given: {shown(option)}")
+        if name is not None:
+            raise CommandError("Invalid metadata value, name argument was given multiple times")
+        name = option.partition(b"=")[2]
+    if name is None:
+        raise CommandError("Library name was not given")
+    if not _is_name(name):
+        raise CommandError(
+            "Library names can only contain letters, numbers, or underscores(_) and must be at "
+            "least one character long"
+        )
+    if engine.lower() != b"#!lua":
+        raise CommandError(f"Engine '{shown(engine[2:])}' not found")
+    return name

@@ -1,0 +1,148 @@
+"""A script that reaches a limit leaves no trace: its server equals one that never ran it."""
+
+import tracemalloc
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from tests.kv.comparison import KEYS, call, flat, keys
+from tests.kv.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
+from tests.kv.server import Server
+
+from quorate.kv.keys import INTERNAL
+from quorate.kv.query import Query
+
+UNDONE = """
+local at = 1
+while ARGV[at] do
+  redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))
+  at = at + ARGV[at] + 1
+end
+redis.call('SADD', 'last', 1)
+redis.pcall('SRANDMEMBER', 'last', -1000000)
+"""
+
+one_of = st.sampled_from
+numbers = one_of([0, 1, 2, 31, 100, 130, 1050])
+ranges = st.builds(lambda first, count: [*range(first, first + 2 * count + 2)], numbers, numbers)
+on_keys = st.one_of(
+    call(one_of(["DEL", "PERSIST"]), keys),
+    call("RENAME", keys, keys),
+    call("COPY", keys, keys, "REPLACE"),
+    call(one_of(["PEXPIRE", "SET"]), keys, numbers),
+    call("MOVE", keys, one_of([0, 1])),
+    one_of([("SWAPDB", 0, 1), ("FLUSHALL",), ("FLUSHDB",), ("SELECT", 0), ("SELECT", 1)]),
+)
+ON_TYPES = {
+    "string": st.one_of(
+        call(one_of(["APPEND", "INCRBY"]), keys, numbers),
+        call(one_of(["SETBIT", "SETRANGE"]), keys, numbers, "1"),
+        call("BITFIELD", keys, "INCRBY", "u13", numbers, "999", "SET", "i9", numbers, "-1"),
+    ),
+    "distinct": hyperloglogs.commands | call("PFADD", keys, ranges),
+    "list": st.one_of(
+        lists.commands,
+        call(one_of(["LPOP", "RPOP"]), keys, numbers),
+        call(one_of(["LPUSH", "RPUSH"]), keys, ranges),
+        call(one_of(["LSET", "LTRIM", "LREM"]), keys, numbers, numbers),
+    ),
+    "hash": st.one_of(
+        hashes.commands,
+        call(one_of(["HSET", "HDEL"]), keys, ranges),
+        call("HPEXPIRE", keys, numbers, "FIELDS", ranges.map(lambda some: (len(some), some))),
+    ),
+    "set": sets.commands | call(one_of(["SADD", "SREM"]), keys, ranges),
+    "zset": st.one_of(
+        sorted_sets.commands,
+        geo.commands,
+        call(one_of(["ZADD", "ZREM"]), keys, ranges),
+        call("ZPOPMIN", keys, numbers),
+    ),
+}
+ADD = {"list": "RPUSH", "hash": "HSET", "set": "SADD", "zset": "ZADD", "distinct": "PFADD"}
+
+
+def filling(kind, key, length):
+    if kind == "string":
+        return "APPEND", key, "1" * length
+    return ADD[kind], key, *(n for n in range(length) for _ in range(1 + (kind in "hash zset")))
+
+
+def run_undone(server, calls):
+    reply = server.write("EVAL", UNDONE, 0, *flat([(len(words), words) for words in calls]))
+    assert "too long" in reply.text
+
+
+def state(server):
+    machine = server.machine
+    return (
+        machine.digest(),
+        machine.next_deadline_ms,
+        [
+            machine.query(Query(INTERNAL.commands[name], [name]))
+            for name in (b"MEMORY", b"KEYSPACE")
+        ],
+        [server.read("ZRANGE", key, 0, -1) for key in KEYS],
+    )
+
+
+def check_undo(kind, data):
+    commands = one_of([on_keys, ON_TYPES[kind], ON_TYPES[kind]]).flatmap(lambda each: each)
+    calls = st.lists(commands, min_size=3, max_size=10)
+    server, twin = Server(), Server()
+
+    def on_both(calls, *, after_ms):
+        twin.now_ms = server.now_ms = server.now_ms + after_ms
+        assert server.transact(*calls) == twin.transact(*calls)
+
+    on_both([("SCRIPT", "LOAD", UNDONE)], after_ms=0)
+    lengths = one_of([300, 3, 33, 128, 1100] if kind != "distinct" else [3, 2000])
+    on_both([filling(kind, key, data.draw(lengths)) for key in KEYS], after_ms=0)
+    on_both([("HPEXPIRE", "a", 2, "FIELDS", 250, *range(250)), ("PEXPIRE", "b", 50)], after_ms=0)
+    on_both(data.draw(st.lists(commands, max_size=3)), after_ms=data.draw(one_of([0, 2])))
+    digest = server.machine.digest()
+    snapshot = server.machine.snapshot() if data.draw(st.booleans()) else None
+    run_undone(server, data.draw(calls))
+    twin.enter()
+    while server.machine.free():
+        pass
+    assert state(server) == state(twin)
+    on_both(data.draw(calls), after_ms=60)
+    assert state(server) == state(twin)
+    if snapshot is not None:
+        assert server.restored(snapshot).machine.digest() == digest
+
+
+@pytest.mark.parametrize("examples", [5, pytest.param(150, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kind", ON_TYPES)
+def test_generated_commands_are_undone(kind, examples):
+    @settings(deadline=None, max_examples=examples)
+    @given(st.data())
+    def check(data):
+        check_undo(kind, data)
+
+    check()
+
+
+@pytest.mark.parametrize("kind", ["string", "list", "hash", "set", "zset"])
+def test_large_value_is_not_copied_and_a_snapshot_goes_on_in_it(kind):
+    server = Server()
+    server.write(*filling(kind, "a", 1_000_000 if kind == "string" else 15_000))
+    calls = [
+        filling(kind, "a", 2),
+        *((name, "a", 7) for name in ("HDEL", "SREM", "ZREM", "LPOP")),
+        *(("RENAME", "a", "b"), ("DEL", "b"), ("FLUSHALL",)),
+    ]
+    run_undone(server, calls)
+    digest = server.machine.digest()
+    tracemalloc.start()
+    run_undone(server, calls)
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak < 100_000
+    sections = []
+    for section in server.machine.snapshot():
+        sections.append(section)
+        run_undone(server, calls)
+        assert not server.machine.free()
+    assert server.restored(sections).machine.digest() == digest == server.machine.digest()

@@ -1,0 +1,70 @@
+"""Other clients go on between long scripts, and scripts that wait keep their order."""
+
+import pytest
+from tests.node.cluster import SECOND, encode
+
+SLOW = ("EVAL", "for i = 1, 999 do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')", 0)
+QUICK = ("EVAL", "return redis.call('GET', 'n')", 0)
+COUNT = ("EVAL", "return redis.call('INCR', 'n')", 0)
+
+
+def ask(cluster, client, *words):
+    client.send(*words)
+    cluster.run(SECOND // 10)
+    return client.take_replies()[-1]
+
+
+def sending(server, data):
+    client = server.connect()
+    client.send_raw(data)
+    return client
+
+
+@pytest.mark.parametrize("form", ["pipeline", "clients", "transactions", "once"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_others_pass_slow_scripts(cluster, role, form):
+    server = cluster.leader if role == "leader" else cluster.followers[0]
+    other = server.connect()
+    ask(cluster, other, *QUICK)
+    session, first = ask(cluster, other, "QUORATE.SESSION"), server.node.state.last_applied
+    chunks = {
+        "pipeline": [encode(*SLOW) * 6],
+        "clients": [encode(*SLOW)] * 6,
+        "transactions": [(encode("MULTI") + encode(*SLOW) + encode("EXEC")) * 6],
+        "once": [b"".join(encode("ONCE", session, seq, 0, *SLOW) for seq in range(1, 7))],
+    }[form]
+    for chunk in chunks:
+        sending(server, chunk)
+    assert ask(cluster, other, *QUICK) in {None, b"1"}
+    assert ask(cluster, other, "GET", "n") == b"6"
+    assert server.node.state.last_applied - first >= 6
+
+
+def test_quick_scripts_share_entries_and_keep_their_order(cluster):
+    first = cluster.leader.node.state.last_applied
+    client = sending(cluster.leader, (encode(*COUNT) + encode("INCR", "n")) * 200)
+    client.send_raw((encode("GET", "n") + encode(*COUNT)) * 2)
+    cluster.settle()
+    assert client.take_replies() == [*range(1, 401), b"400", 401, b"401", 402]
+    assert cluster.leader.node.state.last_applied - first < 15
+
+
+def test_clients_that_leave_hold_up_no_script(cluster):
+    clients = [sending(cluster.leader, encode(*COUNT)) for _ in range(3)]
+    cluster.leader.read_clients()
+    clients[0].close()
+    clients[1].close()
+    cluster.settle()
+    assert clients[2].take_replies() == [2]
+
+
+def test_waiting_scripts_time_out_together(cluster):
+    server = cluster.leader
+    cluster.loses = lambda _: True
+    clients = [sending(server, encode(*COUNT)) for _ in range(10)]
+    cluster.run(4 * SECOND)
+    codes = [str(client.take_replies()[0]).split()[0] for client in clients]
+    assert codes[1:] == ["NOTEXECUTED"] * 9
+    cluster.loses = lambda _: False
+    cluster.run(5 * SECOND)
+    assert ask(cluster, clients[1], *COUNT) in {1, 2}
