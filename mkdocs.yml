@@ -41,6 +41,7 @@ nav:
       - Your own state machine: embed.md
       - Client protocol: protocol.md
       - Commands on data: commands.md
+      - Scripts: scripts.md
       - Missing Redis commands: redis.md
       - Limits: limits.md
       - Performance: performance.md

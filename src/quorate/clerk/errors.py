@@ -83,6 +83,13 @@ class PartlyExecutedError(OutcomeUnknownError):
     """A write of a transaction failed on the servers, and its other writes were executed once."""
 
 
+class ScriptError(OutcomeUnknownError):
+    """A script was run once and ended with an error, or does not compile; the text is the error.
+
+    What it wrote before its own error stands. Of a script that reached a limit, nothing does.
+    """
+
+
 class SessionMisusedError(OutcomeUnknownError):
     """Another program has used the number of this write: it writes in the Clerk's session."""
 

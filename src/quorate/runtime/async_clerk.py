@@ -21,6 +21,7 @@ from quorate.clerk.errors import ClerkError
 from quorate.clerk.operations import Operation
 from quorate.clerk.ready import Connect
 from quorate.clerk.requests import Ticket
+from quorate.clerk.script_run import ScriptResult, run_script
 from quorate.clerk.settings import ClerkSettings
 from quorate.clerk.urls import parse_urls
 from quorate.runtime.access import FilePath, access_to, tls_problem
@@ -182,6 +183,23 @@ class AsyncClerk(HandleSource[Async]):
 
     def _mode(self, timeout: float | None) -> Async:
         return Async(lambda operation: self._driver.execute(operation, timeout))
+
+    async def run_script(
+        self,
+        source: bytes | str,
+        keys: Iterable[bytes | str] = (),
+        arguments: Iterable[bytes | str | float] = (),
+        *,
+        timeout: float | None = None,
+    ) -> ScriptResult:
+        """Runs a Lua script once, at one instant, with these `KEYS` and `ARGV`.
+
+        Returns its result as bytes, an int, None, or a list of these.
+
+        Raises:
+            ScriptError: it does not compile, has failed, or has returned an error.
+        """
+        return await self._driver.execute(run_script(source, keys, arguments), timeout)
 
     async def transaction(
         self,

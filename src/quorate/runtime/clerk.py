@@ -24,6 +24,7 @@ from quorate.clerk.errors import ClerkError, NotExecutedError
 from quorate.clerk.operations import Operation
 from quorate.clerk.ready import CallOutcome, ClerkReady, Connect
 from quorate.clerk.requests import Ticket
+from quorate.clerk.script_run import ScriptResult, run_script
 from quorate.clerk.settings import ClerkSettings
 from quorate.clerk.urls import parse_urls
 from quorate.runtime.access import Access, FilePath, access_to, tls_problem
@@ -174,6 +175,23 @@ class Clerk(HandleSource[Blocking]):
 
     def _mode(self, timeout: float | None) -> Blocking:
         return Blocking(lambda operation: self._driver.execute(operation, timeout))
+
+    def run_script(
+        self,
+        source: bytes | str,
+        keys: Iterable[bytes | str] = (),
+        arguments: Iterable[bytes | str | float] = (),
+        *,
+        timeout: float | None = None,
+    ) -> ScriptResult:
+        """Runs a Lua script once, at one instant, with these `KEYS` and `ARGV`.
+
+        Returns its result as bytes, an int, None, or a list of these.
+
+        Raises:
+            ScriptError: it does not compile, has failed, or has returned an error.
+        """
+        return self._driver.execute(run_script(source, keys, arguments), timeout)
 
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
