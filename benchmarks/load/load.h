@@ -10,7 +10,8 @@ enum { KEY_BYTES = 16, MAX_PIPELINE = 1024, MAX_VALUE_BYTES = 1024 * 1024 };
 
 // FILL writes the keys in order, and creates them. The others choose keys at random.
 typedef enum {
-    FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE, OPERATION_COUNT
+    FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE, EVALSHA,
+    OPERATION_COUNT
 } Operation;
 
 typedef struct {
@@ -18,6 +19,7 @@ typedef struct {
     size_t pipeline;
     char *value;
     size_t value_bytes;
+    const char *sha;      // of the script for EVALSHA
     const char *password; // of the default user, for RESP; or NULL
 } Load;
 

@@ -2,7 +2,7 @@
 //
 //     load --protocol resp|etcd|zookeeper --server IP:PORT [--server ...]
 //          [--operation SET] [--connections 1] [--pipeline 1] [--keys 1] [--value-bytes 64]
-//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--ca FILE]
+//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--ca FILE] [--sha SHA1]
 //
 // With --ca it uses TLS. With the variable LOAD_PASSWORD, RESP connections log in.
 //
@@ -47,7 +47,7 @@ typedef struct {
     double sent_s;
 } Connection;
 
-Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64};
+Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64, .sha = ""};
 
 static struct {
     const Protocol *protocol;
@@ -253,7 +253,8 @@ static const Protocol *parse_protocol(const char *name) {
 
 static Operation parse_operation(const char *name) {
     const char *names[OPERATION_COUNT] = {"FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
-                                          "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE"};
+                                          "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE",
+                                          "EVALSHA"};
     for (Operation operation = 0; operation < OPERATION_COUNT; operation++)
         if (strcmp(name, names[operation]) == 0)
             return operation;
@@ -284,6 +285,7 @@ static void parse_options(int count, char **arguments) {
         {"seconds", required_argument, NULL, 't'},
         {"operations", required_argument, NULL, 'n'},
         {"ca", required_argument, NULL, 'a'},
+        {"sha", required_argument, NULL, 'h'},
         {0},
     };
     for (int option; (option = getopt_long(count, arguments, "", known, NULL)) != -1;)
@@ -295,6 +297,7 @@ static void parse_options(int count, char **arguments) {
         case 'P': load.pipeline = parse_number(optarg, 1, MAX_PIPELINE); break;
         case 'k': options.keys = parse_number(optarg, 1, INT32_MAX); break;
         case 'v': load.value_bytes = parse_number(optarg, 1, MAX_VALUE_BYTES); break;
+        case 'h': load.sha = optarg; break;
         case 'w': options.warm_up_s = parse_number(optarg, 0, INT32_MAX); break;
         case 't': options.seconds = parse_number(optarg, 0, INT32_MAX); break;
         case 'n': options.operations = parse_number(optarg, 1, INT32_MAX); break;

@@ -23,6 +23,7 @@ static const char *const *const EXPECTED[OPERATION_COUNT] = {
                                "*4\r", "$", "+OK", ":", ":", NULL},
     [LPUSH ... ZADD] = (const char *[]){":", NULL},
     [LRANGE ... ZRANGE] = (const char *[]){"*100\r", TEN(TEN("$")), NULL},
+    [EVALSHA] = (const char *[]){":", NULL},
 };
 
 static const char *const GREETED[] = {"+", NULL};
@@ -107,6 +108,11 @@ static void request(Channel *channel, const char *key) {
         break;
     case ZRANGE:
         append_text(output, "*4\r\n$6\r\nZRANGE\r\n$6\r\nranked\r\n$1\r\n0\r\n$2\r\n99\r\n");
+        break;
+    case EVALSHA:
+        append_text(output, "*6\r\n$7\r\nEVALSHA\r\n");
+        append_argument(output, "", load.sha, strlen(load.sha));
+        append_text(output, "$1\r\n1\r\n$7\r\nlimiter\r\n$4\r\n1000\r\n$1\r\n5\r\n");
         break;
     default:
         append_set(output, key);

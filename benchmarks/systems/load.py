@@ -41,6 +41,7 @@ class Load(NamedTuple):
         is_spread: whether the connections are spread over all nodes, not only to the leader.
         keys: the number of different keys.
         value_bytes: the size of each value.
+        sha: of the script for `EVALSHA`; see `benchmarks.rate_limiter`.
     """
 
     operation: str
@@ -49,6 +50,7 @@ class Load(NamedTuple):
     is_spread: bool = False
     keys: int = KEYS
     value_bytes: int = VALUE_BYTES
+    sha: str = ""
 
 
 class Sample(NamedTuple):
@@ -154,6 +156,7 @@ def generator_command(protocol: Protocol, servers: Sequence[str], load: Load) ->
         f"--pipeline={load.pipeline}",
         f"--keys={load.keys}",
         f"--value-bytes={load.value_bytes}",
+        f"--sha={load.sha}",
     ]
 
 
