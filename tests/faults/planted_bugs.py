@@ -17,6 +17,7 @@ from tests.faults import (
     membership_plants,
     raft_plants,
     replica_plants,
+    script_plants,
     snapshot_plants,
     storage_plants,
     transaction_plants,
@@ -94,6 +95,10 @@ def simulate_users(seed):
 
 def simulate_collections(seed):
     World(RunOptions(seed=seed, seconds=6, tempo=3, collections=True)).run()
+
+
+def simulate_scripts(seed):
+    World(RunOptions(seed=seed, seconds=6, tempo=3, scripts=True)).run()
 
 
 def simulate_swarm(seed):
@@ -232,6 +237,14 @@ COLLECTIONS = {
     collection_plants.push_at_the_wrong_end: "was overtaken",
 }
 
+SCRIPTS = {
+    script_plants.script_sees_the_time_of_its_node: STATE,
+    script_plants.order_follows_addresses: STATE,
+    script_plants.budget_differs_between_nodes: f"{STATE}|scripts have counted",
+    script_plants.script_is_not_undone: "a part of a script",
+    script_plants.snapshot_lacks_scripts: STATE,
+}
+
 UPGRADE = {
     level_plants.keys_expire_by_own_clock: STATE,
     level_plants.keys_are_ordered_by_hash: f"{STATE}|before its time",
@@ -365,6 +378,7 @@ def _bugs():
         ("upgrade", simulate_upgrade, UPGRADE),
         ("users", simulate_users, USERS),
         ("collections", simulate_collections, COLLECTIONS),
+        ("scripts", simulate_scripts, SCRIPTS),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("cores", simulate_cores, CORES),
     ):

@@ -34,7 +34,7 @@ def restarted(state):
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("settings", SETTINGS)
-@pytest.mark.parametrize("level", [1, 2, 3, 4, 5])
+@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6])
 def test_log_gives_the_same_digests(level, settings, restarts):
     state = new_state(*SETTINGS[settings])
     for step in load(level, settings):
@@ -49,5 +49,5 @@ def test_log_has_every_write():
     called = {
         line.partition(" ")[0].encode() for line in (level2.CALLS + level3.CALLS).splitlines()
     }
-    called |= {step.title.encode() for step in load(5, "default")}
+    called |= {step.title.encode() for level in (5, 6) for step in load(level, "default")}
     assert called >= {name for name, command in COMMANDS.items() if command.is_write}

@@ -117,3 +117,18 @@ def test_random_runs_with_collections_pass(first_seed):
         counts.update(World(options).run().happened)
     for name in ("list pop", "hash expire", "set pop", "zset pop", "large ones read", "OOM"):
         assert counts[f"collections: {name}"] >= SEEDS, name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "first_seed",
+    [11, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 101, SEEDS))],
+)
+def test_random_runs_with_scripts_pass(first_seed):
+    counts = Counter()
+    for seed in range(first_seed, first_seed + SEEDS):
+        options = draw_options(seed, seconds=6, tempo=3, scripts=True)
+        print(f"replay it with: {options.command}")
+        counts.update(World(options).run().happened)
+    for name in ("finished", "undone", "refused"):
+        assert counts[f"scripts: {name}"] >= SEEDS, name

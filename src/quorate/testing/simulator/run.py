@@ -19,6 +19,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
             be down for a while, and wall clocks lie; no other clock is faulty.
         users: users, their passwords and their rules change while their clients work.
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
+        scripts: clients run Lua scripts and functions, some of which reach a limit.
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
         without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
@@ -31,6 +32,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     upgrade: bool = False
     users: bool = False
     collections: bool = False
+    scripts: bool = False
     tempo: int = 1
     without: tuple[str, ...] = ()
 
@@ -65,6 +67,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words.append("--upgrade" if self.upgrade else "--no-upgrade")
         words += ["--users"] * self.users
         words += ["--collections"] * self.collections
+        words += ["--scripts"] * self.scripts
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)
@@ -82,6 +85,7 @@ def draw_options(
     upgrade: bool | None = None,
     users: bool = False,
     collections: bool = False,
+    scripts: bool = False,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
@@ -95,6 +99,7 @@ def draw_options(
         upgrade=rng.random() < _UPGRADES if upgrade is None else upgrade,
         users=users,
         collections=collections,
+        scripts=scripts,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,
     )

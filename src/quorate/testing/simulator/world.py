@@ -47,6 +47,7 @@ from quorate.testing.simulator.fault_kinds import ignore
 from quorate.testing.simulator.faults import Faults
 from quorate.testing.simulator.history import History
 from quorate.testing.simulator.invariants import Invariants
+from quorate.testing.simulator.lua_clients import MEMORY_IN_KEYS, LuaClients
 from quorate.testing.simulator.memory import check_memory
 from quorate.testing.simulator.network import Network
 from quorate.testing.simulator.operator import Operator
@@ -87,6 +88,7 @@ _CROWDS = (0.0, 0.0, 0.3)
 """The share of rounds in which thousands of keys expire at once, by frequency."""
 _VISITORS = 4
 _COLLECTORS = 3
+_LUA_CLIENTS = 3
 _OPERATOR = "operator"
 
 
@@ -122,6 +124,7 @@ class World:
         self._clients = self._build_clients()
         self._users = self._build_users()
         self._collections = self._build_collections()
+        self._lua = self._build_lua()
         self._operator = self._build_operator()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
@@ -302,6 +305,14 @@ class World:
         workers = {f"collections-{number}": scripts.work for number in range(_COLLECTORS)}
         self._add_scripts({"maxmemory": scripts.limit_memory, **workers}, self._dial, rng)
         return scripts
+
+    def _build_lua(self) -> LuaClients | None:
+        if not self._options.scripts:
+            return None
+        rng = random.Random(f"scripts of {self._options.seed}")
+        lua = LuaClients(rng)
+        self._add_scripts({f"lua-{n}": lua.work for n in range(_LUA_CLIENTS)}, self._dial, rng)
+        return lua
 
     def _add_scripts(
         self, scripts: dict[str, Callable[[str], Script]], dial: Dial, rng: random.Random
@@ -503,6 +514,9 @@ class World:
         if self._collections is not None:
             self._collections.check(self.nodes[self._members()[0].id].state.query)
             keys += self._collections.memory_in_keys
+        if self._lua is not None:
+            self._lua.check(self.nodes[self._members()[0].id].state.query)
+            keys += MEMORY_IN_KEYS
         for server in self._members():
             assert server.node is not None
             state = server.node.state
@@ -547,6 +561,8 @@ class World:
         if self._collections is not None:
             counts = self._collections.counts
             happened.update({f"collections: {name}": count for name, count in counts.items()})
+        if self._lua is not None:
+            happened.update({f"scripts: {name}": n for name, n in self._lua.counts.items()})
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._servers.values()
         )
@@ -581,7 +597,7 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
-        r"(clerk|collections|plain|reader|transactions|visitor)-\d"
+        r"(clerk|collections|lua|plain|reader|transactions|visitor)-\d"
         "|administrator|large-values|expiring|maxmemory"
     )
     return re.fullmatch(names, name) is not None

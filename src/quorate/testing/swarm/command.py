@@ -42,6 +42,7 @@ _MAX_SHRUNK = 3
 )
 @click.option("--users", is_flag=True, help="Users change while their clients work.")
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
+@click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option(
     "--tempo",
     type=WholeNumber(min=1),
@@ -69,6 +70,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     upgrade: bool | None,
     users: bool,
     collections: bool,
+    scripts: bool,
     tempo: int | None,
     without: tuple[str, ...],
     page: Path | None,
@@ -88,6 +90,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             upgrade=upgrade,
             users=users,
             collections=collections,
+            scripts=scripts,
             tempo=tempo,
             without=without,
         )
