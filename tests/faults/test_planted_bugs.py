@@ -26,7 +26,6 @@ QUICK = {
     "upgrade/keys_expire_by_own_clock",
     "users/only_the_receiving_node_checks",
     "collections/spop_by_own_chance",
-    "scripts/script_sees_the_time_of_its_node",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",

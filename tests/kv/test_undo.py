@@ -70,7 +70,7 @@ def filling(kind, key, length):
 
 def run_undone(server, calls):
     reply = server.write("EVAL", UNDONE, 0, *flat([(len(words), words) for words in calls]))
-    assert "too long" in reply.text
+    assert "budget" in reply.text
 
 
 def state(server):

@@ -29,7 +29,9 @@ def run_with_hash_seed(hash_seed, *arguments):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [[], ["churn"], ["upgrade"], ["users"], ["collections"], ["scripts"]])
+@pytest.mark.parametrize(
+    "options", [[], ["churn"], ["upgrade"], ["users"], ["collections"], ["scripts"]]
+)
 def test_seed_determines_the_run(options):
     run = run_with_hash_seed("1", "7", *options)
     assert run == run_with_hash_seed("2", "7", *options)

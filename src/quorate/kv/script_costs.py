@@ -40,9 +40,7 @@ _OVERWRITING: Final = frozenset({"append", "bitfield", "setbit", "setrange"})
 _COPYING: Final = frozenset({"decr", "decrby", "incr", "incrby", "incrbyfloat", "move"})
 
 
-def steps_of(
-    command: Command, words: list[bytes], database: Database, grown: set[bytes]
-) -> int:
+def steps_of(command: Command, words: list[bytes], database: Database, grown: set[bytes]) -> int:
     """Returns the cost of a call that has enough arguments.
 
     Args:

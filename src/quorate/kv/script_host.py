@@ -8,7 +8,7 @@ from quorate.kv.data_commands import DATA_COMMANDS
 from quorate.kv.definition import Command, Family
 from quorate.kv.errors import CommandError, TooMuchWorkError, out_of_memory
 from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES, MAX_STEPS, Call, Random
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
 from quorate.kv.script_costs import factor_of, steps_of, steps_of_growth
@@ -116,10 +116,8 @@ class ScriptHost:
         try:
             return self._execute(self._admitted(words), words)
         except TooMuchWorkError:
-            raise LimitError(
-                "the commands of the script take too long, and nothing of it took effect: split "
-                "its work among several calls"
-            ) from None
+            self.steps = 2 * MAX_SCRIPT_STEPS  # so the sandbox ends the script
+            return None
         except CommandError as error:
             return ErrorReply(error.code, error.text)
 

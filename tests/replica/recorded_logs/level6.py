@@ -44,7 +44,8 @@ redis.call('DEL', 'kept') return pcall(string.rep, 'x', 1e9)
 def run(log, *calls, user=""):
     calls = [[w if isinstance(w, bytes) else str(w).encode() for w in words] for words in calls]
     log.execute(calls[-1][0].decode(), transaction(calls, user))
-    log.note_spent()
+    if not user:  # a refused transaction counts no steps
+        log.note_spent()
 
 
 def call_every_command(log, choices):

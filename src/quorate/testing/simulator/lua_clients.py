@@ -2,7 +2,8 @@
 
 Each run counts twice, and between both counts it stores what could differ between nodes, or reaches
 a limit. The states of the nodes are compared anyway. The counts show whether a script took effect
-once and as a whole. Each node has a Lua state of its own, which is new after a restart or a restore.
+once and as a whole. Each node has a Lua state of its own, which is new after a restart or a
+restore.
 """
 
 import random
@@ -16,7 +17,7 @@ from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.scripted_client import Script
 from quorate.wire.resp_client import ReceivedReply
 
-MEMORY_IN_KEYS = 800
+MEMORY_IN_KEYS = 300
 """As many keys take as many objects as the scripts, their data, and a Lua state."""
 
 _PAUSE_US = 120_000
@@ -119,7 +120,7 @@ class LuaClients:
                 code == "ERR" and "@user_" not in text and "compiling" not in text
             ):
                 self._possible -= 1
-                self.counts["undone" if "too long" in text else "refused"] += 1
+                self.counts["undone" if "budget" in text else "refused"] += 1
             case _:
                 raise HistoryError(f"a script has answered {reply!r}")
         return before
