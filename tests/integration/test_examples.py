@@ -49,6 +49,14 @@ def test_plain_client_executes_twice(healed_cluster, key, program):
         assert run(program, "-e", source, str(port), key) == ["2"]
 
 
+def test_ioredis_without_retries_executes_once(healed_cluster, key):
+    source = PLAIN_IOREDIS.replace('1");', '1", {maxRetriesPerRequest: 0});')
+    source = source.replace("console.log", "console.log, () => console.log('unknown')")
+    with losing_reply(healed_cluster.address(1), b"incr") as port:
+        assert run("node", "-e", source, str(port), key) == ["unknown"]
+    assert healed_cluster.redis(1).get(key) == b"1"
+
+
 def test_plain_redis_py_executes_twice(healed_cluster, key):
     with (
         losing_reply(healed_cluster.address(1), b"INCR") as port,

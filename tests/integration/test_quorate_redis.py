@@ -77,7 +77,7 @@ async def test_wrong_commands(url, make, key):
         await done(client.set(key, None))
     for transaction, value in ((True, None), (False, b"2")):
         pipe = client.pipeline(transaction).incr(key).execute_command("NONSENSE").incr(key)
-        with pytest.raises(redis.ResponseError, match="unknown command"):
+        with pytest.raises(redis.ResponseError, match="NONSENSE"):
             await done(pipe.execute())
         assert await done(client.get(key)) == value
 
@@ -94,6 +94,32 @@ async def test_lost_reply_is_no_watch_error(cluster, make, key):
         pipe.multi()
         with pytest.raises(redis.WatchError):
             await done(pipe.incr(key).execute())
+
+
+async def test_scripts(cluster, make, key):
+    with losing_reply(cluster.address(1), b"lose this") as port:
+        client = make(host="127.0.0.1", port=port)
+        script = client.register_script(f"return redis.call('INCR', KEYS[1]) -- {key}")
+        assert await done(script([key])) == 1
+        assert await done(script([key], ["lose this"])) == 2
+        pipe = client.pipeline(transaction=False)
+        for _ in range(20):
+            await done(script([key], client=pipe))
+        assert await done(pipe.execute()) == list(range(3, 23))
+        failing = "redis.call('INCR', KEYS[1]) return {err = ARGV[1] .. ' it is ours'}"
+        for code in ("SESSIONEXPIRED", "NOTEXECUTED", "NOAUTH"):
+            with pytest.raises(redis.RedisError, match="it is ours"):
+                await done(client.eval(failing, 1, key, code))
+        assert await done(client.get(key)) == b"25"
+
+
+@pytest.mark.parametrize("lost", [b"NX", b"EVALSHA"])
+async def test_lock(cluster, url, make, key, lost):
+    with losing_reply(cluster.address(1), lost) as port:
+        for client in (make(url), make(host="127.0.0.1", port=port)):  # the first loads the script
+            lock = client.lock(key, timeout=HANG_S, blocking=False)
+            assert await done(lock.acquire())
+            await done(lock.release())
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 import pytest
 from tests.node.cluster import SECOND, Cluster
 
+from quorate.ordered.runs import MAX_BATCH_SCRIPTS
 from quorate.replica import sessions
 from quorate.wire.announcement import Levels
 
@@ -50,6 +51,18 @@ def test_batch_stops_at_large_replies(cluster):
     assert one.batch(1, "SETRANGE k 2000000 x", "GET k", "INCR n")[0] == 2
     assert one.call("GET n") is None
     assert one.batch(3, "INCR n") == [1, 1]
+
+
+def test_only_quick_scripts_share_an_entry(cluster):
+    one = Batcher(cluster)
+    lines = ["EVAL return(redis.call('INCR','n')) 0"] * 20
+    assert one.batch(1, *lines) == [1, 1]  # its cost is not known yet
+    values = [1]
+    while len(values) < 100:
+        count, *replies = one.batch(len(values) + 1, *lines)
+        values += replies
+    assert count == MAX_BATCH_SCRIPTS
+    assert values == list(range(1, len(values) + 1))
 
 
 @pytest.mark.interpreted

@@ -133,7 +133,10 @@ def live(seed):
         lines, expected = [], []
         for _ in range(rng.randint(1, 12)):
             token = f"{len(value)};"
-            line = rng.choice([f"APPEND k {token}"] * 3 + ["GET k", "GET k", "KEYS k"])
+            script = f"EVAL return(redis.call('APPEND','k',ARGV[1])) 0 {token}"
+            line = rng.choice(
+                [f"APPEND k {token}", f"APPEND k {token}", script, "GET k", "GET k", "KEYS k"]
+            )
             value += token.encode() if token in line else b""
             lines.append(line)
             expected.append({"GET k": value, "KEYS k": [b"k"]}.get(line, len(value)))

@@ -19,6 +19,7 @@ from quorate.kv.requests import Request, encode_request
 from quorate.node.commands import Arguments, Parser, find_command, parse_number, session_owner
 from quorate.node.connection_state import ConnectionState
 from quorate.node.requests import Call, Write
+from quorate.node.script_pace import ScriptPace
 from quorate.node.transactions import length_of_reply
 from quorate.wire.resp_reply import encode_error
 
@@ -37,6 +38,7 @@ def parse_batch(
     state: ConnectionState,
     parser: Parser,
     check: Callable[[Command, Arguments], None],
+    pace: ScriptPace,
 ) -> Call:
     """Returns the call for a batch.
 
@@ -46,6 +48,7 @@ def parse_batch(
         state: of the connection.
         parser: of the gateway.
         check: raises `CommandError` if the user may not make a call.
+        pace: the batch ends before a script that should not share its entry with earlier ones.
 
     Raises:
         CommandError: the batch itself is wrong.
@@ -57,6 +60,7 @@ def parse_batch(
     commands: list[bytes] = []
     errors: dict[int, bytes] = {}
     answering: list[tuple[int, Arguments]] = []  # may have long replies
+    scripts: tuple[int, ...] = ()
     for call in calls_of(words):
         try:
             command = find_batched(call, parser.level)
@@ -68,6 +72,9 @@ def parse_batch(
             commands.append(b"")
             continue
         if isinstance(request, Write):
+            if scripts and request.scripts and not pace.are_quick(scripts + request.scripts):
+                break
+            scripts += request.scripts
             commands.append(request.command)
             if request.returned is not None:
                 answering.append((database, [b"MGET", *request.returned.words[1:]]))
@@ -75,7 +82,7 @@ def parse_batch(
             commands.append(encode_request(Request(database, state.user, call)))
             answering.append((database, call))
     submission = Submission(session, seq - 1, seq, tuple(commands), owner)
-    return Call(submission, length_of_reply(answering), batch_errors=errors)
+    return Call(submission, length_of_reply(answering), scripts=scripts, batch_errors=errors)
 
 
 def find_batched(call: Arguments, level: int) -> Command:

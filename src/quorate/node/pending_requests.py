@@ -57,6 +57,7 @@ class PendingRequests:
     Attributes:
         is_patient: whether requests do not time out while parts of large messages move between this
             node and others. So it is from level 2 on.
+        script_pace: read-only.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class PendingRequests:
         self._memory = memory
         self._active = active
         self._calls = Calls(limits)
-        self._script_pace = ScriptPace(replica)
+        self.script_pace = ScriptPace(replica)
         self._questions = Questions()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
@@ -125,7 +126,7 @@ class PendingRequests:
         if (
             not connection.backlog
             and connection.may_begin(request)
-            and (not request.scripts or self._script_pace.admit(slot, request.scripts))
+            and (not request.scripts or self.script_pace.admit(slot, request.scripts))
         ):
             self._begin(request, slot)
         else:
@@ -188,13 +189,13 @@ class PendingRequests:
                 request, slot = connection.backlog[0]
                 if not connection.may_begin(request):
                     return
-                if request.scripts and not self._script_pace.admit(slot, request.scripts):
+                if request.scripts and not self.script_pace.admit(slot, request.scripts):
                     return
                 self._begin(*self._take_from_backlog(connection, now))
 
     def _begin_admitted(self, now: int) -> None:
         """Begins the scripts that have waited for their turn."""
-        while admitted := self._script_pace.take_admitted():
+        while admitted := self.script_pace.take_admitted():
             for slot in admitted:
                 self._begin(*self._take_from_backlog(slot.connection, now))
                 self.begin_backlog(slot.connection, now)
@@ -236,7 +237,7 @@ class PendingRequests:
         Returns:
             Whether there were new reads.
         """
-        if self._script_pace.waiting:
+        if self.script_pace.waiting:
             self._begin_admitted(now)
         if self._needs_commit_index:
             # A write was answered by the leader, but this follower has not learnt yet that it is
@@ -326,9 +327,9 @@ class PendingRequests:
         for slot in settled:
             self._unanswered.pop(slot, None)
             self._memory.pending_bytes -= slot.size
-        if self._script_pace.running:
+        if self.script_pace.running:
             for slot in settled:
-                self._script_pace.remove(slot)
+                self.script_pace.remove(slot)
         return settled
 
     def write_settled(self, connection: Connection) -> None:
@@ -339,7 +340,7 @@ class PendingRequests:
     def forget(self, connection: Connection) -> None:
         """Forgets the requests of a client that has disconnected, unless they are under way."""
         for slot in connection.slots_not_running():
-            self._script_pace.remove(slot)
+            self.script_pace.remove(slot)
             self._memory.pending_bytes -= slot.size
             self._unanswered.pop(slot, None)
 
@@ -402,8 +403,8 @@ class PendingRequests:
                 continue
             self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
             self._refuse_backlog(connection, arrived_by=now - timeout_us)
-            if slot in self._script_pace.running:
-                for waiting in [*self._script_pace.waiting]:
+            if slot in self.script_pace.running:
+                for waiting in [*self.script_pace.waiting]:
                     self._refuse_backlog(waiting.connection, arrived_by=now - timeout_us)
 
     def _refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
@@ -480,7 +481,7 @@ class PendingRequests:
         self, connection: Connection, *, write_refusal: bytes, read_refusal: bytes
     ) -> None:
         _, slot = connection.backlog[0]
-        self._script_pace.remove(slot)
+        self.script_pace.remove(slot)
         self._unanswered.pop(slot, None)
         self._memory.pending_bytes -= slot.size
         connection.refuse_first_of_backlog(read_refusal if slot.kind is Read else write_refusal)

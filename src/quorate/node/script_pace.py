@@ -57,6 +57,10 @@ class ScriptPace:
         slot.connection.is_paced = True
         return False
 
+    def are_quick(self, scripts: tuple[int, ...]) -> bool:
+        """Whether these scripts together are expected to be quick."""
+        return self._estimate(scripts)[0] is self._quick
+
     def take_admitted(self) -> list[Slot]:
         """Returns the waiting requests that begin now."""
         admitted: list[Slot] = []

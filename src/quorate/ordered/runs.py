@@ -7,6 +7,8 @@ from quorate.node.commands import COMMANDS
 from quorate.ordered.steps import Words
 
 MAX_RUN_COMMANDS = 512
+MAX_BATCH_SCRIPTS = 8
+"""A node takes no more at a time, and the rest would be sent again."""
 MAX_BATCH_BYTES = 512 * 1024
 MAX_READS_BYTES = 32 * 1024
 """The buffers of sockets take this, even if the node waits until its replies are read."""
@@ -30,6 +32,7 @@ _HANDLING = {
     )
     for name, command in COMMANDS.items()
 } | {b"PING": Handling.READ, b"ECHO": Handling.READ}
+_SCRIPTING = frozenset(name for name, command in COMMANDS.items() if command.is_scripting)
 
 
 def handling_of(words: Words) -> Handling:
@@ -41,12 +44,13 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
     """Returns the run from a read or a write on: only reads, or a batch that ends with a write."""
     is_batch = handling_of(commands[begin]) is Handling.WRITE
     own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
-    end = begin + 1
+    end, scripts = begin + 1, 0
     for position in range(begin, min(len(commands), begin + MAX_RUN_COMMANDS)):
         words = commands[position]
         handling = handling_of(words)
         room -= sum(map(len, words)) + _BYTES_PER_WORD * len(words)
-        if room < 0 or handling not in (own, Handling.FAST_READ):
+        scripts += words[0] in _SCRIPTING
+        if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
             break
         if handling is own or not is_batch:
             end = position + 1
