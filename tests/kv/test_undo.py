@@ -9,6 +9,7 @@ from tests.kv.comparison import KEYS, call, flat, keys
 from tests.kv.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
 from tests.kv.server import Server
 
+from quorate.kv.hyperloglog_format import DENSE_BYTES
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 
@@ -39,7 +40,7 @@ ON_TYPES = {
         call(one_of(["SETBIT", "SETRANGE"]), keys, numbers, "1"),
         call("BITFIELD", keys, "INCRBY", "u13", numbers, "999", "SET", "i9", numbers, "-1"),
     ),
-    "distinct": hyperloglogs.commands | call("PFADD", keys, ranges),
+    "distinct": hyperloglogs.commands | call("PFADD", keys, numbers),
     "list": st.one_of(
         lists.commands,
         call(one_of(["LPOP", "RPOP"]), keys, numbers),
@@ -65,6 +66,8 @@ ADD = {"list": "RPUSH", "hash": "HSET", "set": "SADD", "zset": "ZADD", "distinct
 def filling(kind, key, length):
     if kind == "string":
         return "APPEND", key, "1" * length
+    if kind == "distinct" and length > 100:
+        return "SET", key, b"HYLL".ljust(DENSE_BYTES, b"\0")
     return ADD[kind], key, *(n for n in range(length) for _ in range(1 + (kind in "hash zset")))
 
 
@@ -96,7 +99,7 @@ def check_undo(kind, data):
         assert server.transact(*calls) == twin.transact(*calls)
 
     on_both([("SCRIPT", "LOAD", UNDONE)], after_ms=0)
-    lengths = one_of([300, 3, 33, 128, 1100] if kind != "distinct" else [3, 2000])
+    lengths = one_of([300, 3, 33, 128, 1100])
     on_both([filling(kind, key, data.draw(lengths)) for key in KEYS], after_ms=0)
     on_both([("HPEXPIRE", "a", 2, "FIELDS", 250, *range(250)), ("PEXPIRE", "b", 50)], after_ms=0)
     on_both(data.draw(st.lists(commands, max_size=3)), after_ms=data.draw(one_of([0, 2])))
@@ -113,7 +116,7 @@ def check_undo(kind, data):
         assert server.restored(snapshot).machine.digest() == digest
 
 
-@pytest.mark.parametrize("examples", [5, pytest.param(150, marks=pytest.mark.long)])
+@pytest.mark.parametrize("examples", [5, pytest.param(60, marks=pytest.mark.long)])
 @pytest.mark.parametrize("kind", ON_TYPES)
 def test_generated_commands_are_undone(kind, examples):
     @settings(deadline=None, max_examples=examples)

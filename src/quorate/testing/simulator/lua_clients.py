@@ -39,7 +39,7 @@ _BODIES = {
         for i = 1, n do t[i] = {string.rep('x', 2000 + i)} end
         note(#t .. collectgarbage('count'))""",
     "budget": """redis.call('RENAME', 'members', 'moved') redis.call('SREM', 'moved', n)
-        redis.call('SELECT', 10) for i = 1, 30 + n % 40 do redis.call('RANDOMKEY') end
+        redis.call('SELECT', 10) for i = 1, 48 + n % 8 do redis.call('RANDOMKEY') end
         redis.call('SELECT', 9) redis.pcall('RENAME', 'moved', 'members')""",
     "endless": "redis.call('FLUSHALL') while true do pcall(string.rep, 'x', 5000) end",
 }
