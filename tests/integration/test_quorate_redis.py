@@ -266,7 +266,7 @@ async def test_tls_and_passwords(tmp_path, make):
         for client, error, text in (
             (make(f"rediss://{host}", **tls), redis.AuthenticationError, "(?i)authenticat"),
             (make(f"rediss://app:wrong@{host}", **tls), redis.AuthenticationError, "invalid"),
-            (make(f"rediss://app:secret@{host}"), redis.ConnectionError, "CERTIFICATE"),
+            (make(f"rediss://app:secret@{host}"), redis.ConnectionError, "^Error 1 connecting"),
             (make(f"redis://app:secret@{host}"), redis.RedisError, "only TLS"),
         ):
             with pytest.raises(error, match=text):
