@@ -7,7 +7,10 @@ from quorate.kv.replies import ErrorReply, Shape, Shaped
 MIB = 1024 * 1024
 _ARGUMENTS = (b"0" * (MIB // 4), b"\0" * (MIB // 4))
 _MEMBERS = [b"%d" % number for number in range(2000)]
+SIMILAR = [b"x" * 122 + b"%05dx" % number for number in range(8000)]
 _REPLIES = {
+    "similar": SIMILAR,
+    "document": b'["' + b'","'.join(SIMILAR) + b'"]',
     "big": b"x" * MIB,
     "many": _MEMBERS,
     "pairs": Shaped(Shape.PAIRS, _MEMBERS),
@@ -16,6 +19,7 @@ _REPLIES = {
 }
 _NAMES = ",".join(f"v{number}" for number in range(190))
 _UPVALUES = ",".join(f"v{number}" for number in range(58))
+_FULL = "for i = 1, 4096 do t[-i] = 1 end"
 _FILL = "local t = {} for i = 1, 16384 do t[i] = i end"
 
 
@@ -97,6 +101,16 @@ ENDLESS = {
     "methods": _loop("x = digits.len " * 50),
     "table of nils": _loop("next(t)", "local t = {unpack({}, 1, 7000)}"),
     "emptied table": _loop("next(t)", f"{_FILL} for i = 1, #t do t[i] = nil end"),
+    "rehashing": _loop("t[-i] = nil t[-i - 4096] = 1", f"local t = {{}} {_FULL}"),
+    "rehashing with array": _loop(
+        "t[-i] = nil t[-i - 4096] = 1", f"local t = {{1, 2, 3, 4}} {_FULL}"
+    ),
+    "absent keys": _loop("t[i + 4] = nil", f"local t = {{}} {_FULL} t[-1] = nil"),
+    "similar strings": _loop("x = head .. (100000 + i) .. 'x'", "local head = ('x'):rep(250)"),
+    "similar long strings": _loop(
+        "x = head .. (100000 + i) .. 'x'", "local head = ('x'):rep(4000)"
+    ),
+    "similar in JSON": _loop("cjson.decode(redis.call('document'))"),
 }
 """Each ends at a limit."""
 
@@ -118,13 +132,18 @@ SOURCES = {
 """Each is hard to compile."""
 
 UNCOUNTED = {
-    "rehashing": _loop(
-        "t[-i] = nil t[-i - 4096] = 1", "local t = {} for i = 1, 4096 do t[-i] = 1 end"
-    ),
     "colliding numbers": _loop(
         "x = t[k]",
         "local t, k = {}, 0x10000080000000 for i = 1, 1000 do t[k] = 1 k = k + 4294967295 end",
     ),
-    "colliding strings": _loop("x = head .. (100000 + i) .. 'x'", f"local head = '{'x' * 250}'"),
+    "misleading length": _loop(
+        "x = #t",
+        "local t = {} for i = 1, 2048 do t[i] = 1 end for i = 0, 20 do t[2049 * 2 ^ i] = 1 end "
+        "t[2049] = nil for i = 1, 99 do t[-i] = 1 end t[2049] = 1",
+    ),
+    "hidden rehashing": _loop(
+        "x[i] = nil",
+        "local t = {} for i = 1, 4095 do t[-i] = 1 end x = setmetatable({}, {__newindex = t})",
+    ),
 }
-"""These end at a limit too, but late: the budget does not see into Lua's own hash tables."""
+"""These end at a limit too, but late: their keys are chosen against Lua's own hash tables."""

@@ -1,10 +1,13 @@
 """The sandbox is closed, bounded, and forgets each run."""
 
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import pytest
 from tests.kv.lua_host import SANDBOX, EchoHost, run
-from tests.kv.lua_hostile import ENDLESS, MIB, SOURCES, run_hostile
+from tests.kv.lua_hostile import ENDLESS, MIB, SIMILAR, SOURCES, run_hostile
 
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError, Registered
@@ -243,3 +246,82 @@ def test_instructions_are_counted_wherever_the_hook_interrupts():
             )
             steps.append(host.steps)
         assert max(steps) - min(steps) < 40
+
+
+@pytest.mark.parametrize("body", ["t[i + 0.5] = nil", "t[-i - size] = 1 t[-i] = nil"])
+def test_only_a_full_table_pays_for_being_rebuilt(body):
+    script = f"""local t, size = {{}}, tonumber(ARGV[1])
+        for i = 1, size do t[-i] = 1 end for i = 1, 4000 do {body} end"""
+    assert run(script, b"3000") is None
+    with pytest.raises(LimitError):
+        run(script, b"4095")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "for k in pairs(t) do t[k] = nil end",
+        "for i = 1, 3000 do table.remove(t) table.insert(t, i) table.insert(t, i) end",
+        "for i = 2, 20 do for j = 2 * i, 4000, i do t[j] = nil end end",
+        "for i = 1, 2500 do t[i] = nil t[i + 4000] = i end",
+    ],
+)
+def test_ordinary_removals_fit(body):
+    assert run(f"local t = {{}} for i = 1, 4000 do t[i] = i end {body}") is None
+
+
+@pytest.mark.parametrize(
+    "count",
+    [
+        lambda words: run("return #ARGV", *words),
+        lambda words: run("return #redis.call('x')", host=EchoHost(x=words)),
+        lambda words: run(
+            "return #cjson.decode(ARGV[1])", msgspec.json.encode([*map(bytes.decode, words)])
+        ),
+        lambda words: run(
+            "return #cmsgpack.unpack(ARGV[1])", msgspec.msgpack.encode([*map(bytes.decode, words)])
+        ),
+    ],
+)
+def test_only_strings_with_one_hash_pay_for_being_compared(count):
+    similar = SIMILAR[:5000]
+    with pytest.raises(LimitError):
+        count(similar)
+    assert count([word[-5:-1] * 32 for word in similar]) == len(similar)
+    assert count(similar[:1] * len(similar)) == len(similar)
+
+
+SORT = "pcall(table.sort, {1, 2}, f)"
+WITHOUT_MEMORY = """
+import resource, sys
+from pathlib import Path
+from tests.kv.lua_host import run
+
+run("return 1")
+size = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize() + 4_000_000
+resource.setrlimit(resource.RLIMIT_AS, (size, size))
+for catcher in sys.argv[1:]:
+    try:
+        print(run("local function f() local s = ('x'):rep(1e5) return s" + "..s" * 99 + " end "
+            "local function g() end " + catcher))
+    except Exception as error:
+        print(type(error).__name__, str(error).splitlines()[0])
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a limit on the address space")
+def test_lack_of_memory_is_never_a_result(pytestconfig):
+    catchers = [*CATCHERS, SORT, "f()", "pcall(coroutine.wrap(f))"]
+    command = [sys.executable, "-c", WITHOUT_MEMORY, *catchers]
+    output = subprocess.check_output(command, cwd=pytestconfig.rootpath, text=True, timeout=60)
+    assert output.splitlines() == ["LuaMemoryError not enough memory"] * len(catchers)
+
+
+@pytest.mark.parametrize("text", ["not enough memory", "sandbox:1: not enough memory"])
+def test_script_cannot_feign_a_lack_of_memory(text):
+    start = f"local function f() error('{text}', 0) end local function g() end"
+    for catcher in [*CATCHERS, f"pcall(assert, false, '{text}')"]:
+        assert run(f"{start} {catcher} return 1") == 1
+    for catcher in ["pcall(f)", "pcall(coroutine.wrap(f))", SORT]:
+        assert run(f"{start} return select(2, {catcher})") == b"not enough memory"
+    assert "not enough memory" in run(f"{start} f()").text

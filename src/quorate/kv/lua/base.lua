@@ -151,7 +151,7 @@ local function raise(problem, level)
     if type(problem) == "number" then problem = sandbox.text(problem) end
     if type(problem) == "string" then problem = sandbox.position(level) .. problem end
   end
-  error(problem, 0)
+  sandbox.raise(problem)
 end
 
 function globals.error(...)

@@ -16,7 +16,7 @@ function bytes.join(pieces, count)
   local size = 0
   for index = 1, count do size = size + #pieces[index] end
   charge(15 + 3 * count + size / 4)
-  return concat(pieces, "", 1, count)
+  return (sandbox.made(concat(pieces, "", 1, count)))
 end
 
 -- Returns the lowest 4 bytes of an integer.

@@ -134,8 +134,9 @@ local function read(data, at, depth)
   if kind == "string" then
     local last = at + number - 1
     if last > #data then fail(MISSING) end
-    if width then charge(number / 8) end
-    return sub(data, at, last), last + 1
+    if not width then return sub(data, at, last), last + 1 end
+    charge(number / 8)
+    return sandbox.made(sub(data, at, last)), last + 1
   end
   if not kind then fail("Bad data format in input.") end
   if depth == MAX_UNPACK_DEPTH then sandbox.halt("MessagePack nested too deeply") end
@@ -145,14 +146,16 @@ local function read(data, at, depth)
   if kind == "array" then
     for index = 1, number do entries[index], at = read(data, at, depth) end
   else
+    local has_nil = false
     for _ = 1, number do
       local key, value
       key, at = read(data, at, depth)
       value, at = read(data, at, depth)
       if key == nil then error("table index is nil", 0) end
       if key ~= key then error("table index is NaN", 0) end
-      sandbox.check_key(key)
-      if value == nil then sandbox.note_removal(entries) end
+      if type(key) == "table" then sandbox.check_key(key) end
+      has_nil = has_nil or value == nil
+      if has_nil then sandbox.charge_store(entries, key, value) end
       entries[key] = value
     end
   end

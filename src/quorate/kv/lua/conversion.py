@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from quorate.kv.doubles import format_double
+from quorate.kv.lua.similar_strings import SimilarStrings
 from quorate.kv.replies import (
     OK,
     DoubleText,
@@ -80,16 +81,19 @@ class Converter:
         units: the price. Once it exceeds the budget, the value is not completed.
     """
 
-    def __init__(self, new_table: Callable[[Any], object], budget: float, resp: int) -> None:
+    def __init__(
+        self, new_table: Callable[[Any], object], strings: SimilarStrings, budget: float, resp: int
+    ) -> None:
         self.units = 0
         self._new_table = new_table
+        self._strings = strings
         self._budget = budget
         self._is_resp3 = resp == 3
 
     def convert(self, reply: Reply) -> object:
         self.units += ITEM_UNITS
         if isinstance(reply, bytes):
-            self.units += len(reply) // BYTES_PER_UNIT
+            self.units += len(reply) // BYTES_PER_UNIT + self._strings.add(reply)
             return reply
         if isinstance(reply, int):
             return float(reply)

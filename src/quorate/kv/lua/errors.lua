@@ -6,6 +6,19 @@ local getinfo, running = debug.getinfo, coroutine.running
 local FRAME_UNITS, ERROR_UNITS = 80, 200
 local MAX_LEVEL = 4000
 
+-- Lua's error for a failed allocation, and what stands for that text if a script raises it.
+local NO_MEMORY, QUOTED_NO_MEMORY = "not enough memory", {}
+
+function sandbox.raise(problem)
+  error(problem == NO_MEMORY and QUOTED_NO_MEMORY or problem, 0)
+end
+
+-- Tells an exception of Python or a lack of memory. Other nodes do not meet it, so it must stop
+-- this one, and never become a result.
+function sandbox.is_fatal(problem)
+  return problem == NO_MEMORY or type(problem) == "userdata" and not rawequal(problem, sandbox.null)
+end
+
 -- Describes a frame of the script's own code or of its `pcall`, and returns its level too. The
 -- innermost is number 1.
 function sandbox.frame(thread, number)
@@ -47,10 +60,9 @@ end
 
 -- Takes each error that was caught. Returns it as a script may see it, unless the run must end.
 function sandbox.caught(problem)
-  if type(problem) == "userdata" and not rawequal(problem, sandbox.null) then
-    sandbox.halt(problem) -- an exception of Python
-  end
+  if sandbox.is_fatal(problem) then sandbox.halt(problem) end
   charge(ERROR_UNITS)
+  if problem == QUOTED_NO_MEMORY then return NO_MEMORY end
   if type(problem) ~= "string" then return problem end
   local _, prefix = string.find(string.sub(problem, 1, 20), "^sandbox:%d+: ")
   if prefix then problem = string.sub(problem, prefix + 1) end

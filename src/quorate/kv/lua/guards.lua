@@ -7,6 +7,7 @@ local guards = {
   builtins = sandbox.builtins,
   charge = charge,
   compare = sandbox.charge_comparison,
+  made = sandbox.made,
   select = select,
   spread = sandbox.spread,
   store = sandbox.check_store,
@@ -56,7 +57,9 @@ local function is_text(value)
 end
 
 local function join_pair(one, other)
-  if is_text(one) and is_text(other) then return (part(one) or one) .. (part(other) or other) end
+  if is_text(one) and is_text(other) then
+    return (sandbox.made((part(one) or one) .. (part(other) or other)))
+  end
   local method = metamethod(one, "__concat") or metamethod(other, "__concat")
   if method then return (method(one, other)) end
   if is_text(one) then one = other end

@@ -97,7 +97,9 @@ class _Rewriter:
         return [instruction(op.VARARG, 0, self._moved_parameters + 1)]
 
     def _replace(self, word: int) -> list[int]:
-        """Returns the instruction itself, unless it has to skip moved parameters."""
+        """Returns the instruction with the guard of its result, or so that it skips parameters."""
+        if word & op.OPCODE_MASK == op.CONCAT:
+            return [word, *self._after_concat(fields(word)[1])]
         if not self._moved_parameters or word & op.OPCODE_MASK != op.VARARG:
             return [word]
         _, a, b, _ = fields(word)
@@ -156,7 +158,10 @@ class _Rewriter:
         one = wide(op.LOADK, self._scratch + 1, self._constant(1))
         take = instruction(op.GETTABLE, result, self._scratch, self._scratch + 1)
         call = self._call(b"concat", *range(first, last + 1))
-        return call + self._if_result([one, take, jump(1)])
+        return call + self._if_result([one, take, jump(1 + len(self._after_concat(result)))])
+
+    def _after_concat(self, result: int) -> list[int]:
+        return self._call(b"made", result)
 
     def _price(self, word: int) -> int:
         """Returns the units for work that is known before the script runs."""

@@ -67,7 +67,10 @@ end
 local function read_string(at, expected)
   at = at + 1
   local quote = find(text, '"', at, true) or huge
-  if quote < backslash then return sub(text, at, quote - 1), quote + 1 end
+  if quote < backslash then
+    if quote - at < 32 then return sub(text, at, quote - 1), quote + 1 end -- saves a call
+    return sandbox.made(sub(text, at, quote - 1)), quote + 1
+  end
   local pieces, filled = {}, 0
   while backslash < quote do
     pieces[filled + 1] = sub(text, at, backslash - 1)

@@ -18,7 +18,10 @@ end
 
 local function quote(text)
   charge(5 + 1.5 * #text)
-  if match(text, "^[]-~0-[\128-\255#-. -!]*()") > #text then return '"' .. text .. '"' end
+  if match(text, "^[]-~0-[\128-\255#-. -!]*()") > #text then
+    if #text < 32 then return '"' .. text .. '"' end -- saves a call
+    return (sandbox.made('"' .. text .. '"'))
+  end
   charge(30 + 2 * #text)
   local pieces = { '"' }
   for at = 1, #text, ESCAPE_STEP do

@@ -4,6 +4,12 @@ local globals, python, charge = sandbox.globals, sandbox.python, sandbox.charge
 
 local LOAD_STEPS, MAX_NAME = 100, 100
 
+local function load_chunk(chunk, name)
+  local body, problem = loadstring(chunk, name)
+  if sandbox.is_fatal(problem) then error(problem, 0) end
+  return body, problem
+end
+
 -- Returns the steps, an error or nil, the function, and the length of its longest code.
 function sandbox.compile(source, name, environment)
   local steps, problem, text = python.prepare(source)
@@ -11,12 +17,12 @@ function sandbox.compile(source, name, environment)
   local locale = os.setlocale(nil, "ctype") -- it decides which bytes are letters
   os.setlocale("C", "ctype")
   local body, dump, longest
-  body, problem = loadstring(text, name)
+  body, problem = load_chunk(text, name)
   os.setlocale(locale, "ctype")
   if problem then return steps, problem end
   steps, problem, dump, longest = python.finish(string.dump(body), steps)
   if problem then return steps, problem end
-  body, problem = loadstring(dump)
+  body, problem = load_chunk(dump)
   return steps, problem, body and setfenv(body, environment), longest
 end
 

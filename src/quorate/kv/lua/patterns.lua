@@ -274,7 +274,7 @@ local function capture(pattern, text, at, after, index)
     fail(state and "unfinished capture" or "invalid capture index")
   end
   charge(5 + (after - at) / 8)
-  return sub(text, at, after - 1)
+  return (sandbox.made(sub(text, at, after - 1)))
 end
 patterns.capture = capture
 

@@ -102,7 +102,7 @@ local function run(task, body, longest_code, units, name, keys, arguments)
   local thread = sandbox.watch(create(tasks[task]))
   sandbox.run = {
     thread = thread, environment = script_environment, longest_code = longest_code,
-    resp = 2, widest = 0, passes = 0, removed = {},
+    resp = 2, widest = 0, passes = 0, removed = {}, usages = {}, bytes_by_length = {},
   }
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end
@@ -110,7 +110,7 @@ local function run(task, body, longest_code, units, name, keys, arguments)
   sandbox.run, script_globals.KEYS, script_globals.ARGV = false, false, false
   thread, keys, arguments = nil, nil, nil
   tidy()
-  if type(limit) == "userdata" or not (succeeded or limit) then error(limit or result, 0) end
+  if sandbox.is_fatal(limit) or not (succeeded or limit) then error(limit or result, 0) end
   if limit then return left, limit, nil end
   if #result > MAX_UNPACKED then return left, nil, result end
   return left, nil, nil, unpack(result)

@@ -18,6 +18,7 @@ from quorate.kv.lua.conversion import (
     word_of,
 )
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, UNITS_PER_STEP, Host, LimitError
+from quorate.kv.lua.similar_strings import SimilarStrings
 from quorate.kv.replies import OK, ErrorReply, Reply
 
 _CORE: Final = ("budget", "errors", "values", "arguments", "tables", "guards", "base", "loading")
@@ -72,9 +73,10 @@ class Runtime:
         self._table = self._lua.table_from
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
+        self._strings = SimilarStrings()
         self._raised: BaseException | None = None
         python = {**_HELPERS, b"call": self._call, b"may_call": self._may_call, b"log": self._log}
-        python[b"seed"] = self._seed
+        python |= {b"seed": self._seed, b"add_string": self._strings.add}
         shared = {b"python": self._table(python), b"globals": self._table(), b"run": self._table()}
         sandbox = self._table({**shared, b"UNITS_PER_STEP": UNITS_PER_STEP})
         for name in (*_CORE, *_LIBRARIES, *_INTERFACE):
@@ -115,8 +117,11 @@ class Runtime:
         units = (MAX_SCRIPT_STEPS - host.steps) * UNITS_PER_STEP - _RUN_UNITS
         units -= _ARGUMENT_UNITS * (len(keys) + len(arguments))
         units -= (sum(map(len, keys)) + sum(map(len, arguments))) // BYTES_PER_UNIT
-        if units < 0:  # the run ends at once
-            keys = arguments = ()
+        for word in (*keys, *arguments):
+            units -= self._strings.add(word)
+            if units < 0:  # the run ends at once
+                keys = arguments = ()
+                break
         self._host = host
         try:
             left, limit, long_result, *result = self._run(
@@ -124,6 +129,7 @@ class Runtime:
             )
         finally:
             del self._host
+            self._strings.clear()
             raised, self._raised = self._raised, None
         if raised is not None:
             raise raised
@@ -148,10 +154,10 @@ class Runtime:
         if type(reply) is int:
             return units, None, float(reply)
         if type(reply) is bytes:
-            return units + len(reply) // BYTES_PER_UNIT, None, reply
+            return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
         if reply == OK:
             return units, b"ok", b"OK"
-        converter = Converter(self._table, left - units, resp)
+        converter = Converter(self._table, self._strings, left - units, resp)
         value = converter.convert(reply)
         return units + converter.units, b"err" if type(reply) is ErrorReply else None, value
 

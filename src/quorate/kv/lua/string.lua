@@ -30,7 +30,7 @@ function library.sub(...)
   first, last = clip(#text, first, last == nil and -1 or to_long(last, 3, "sub", count))
   if first > last then return "" end
   if last - first > 32 then charge((last - first) / 8) end
-  return sub(text, first, last)
+  return (sandbox.made(sub(text, first, last)))
 end
 
 function library.byte(...)
@@ -62,7 +62,7 @@ local function conversion(name, convert, price)
   library[name] = function(...)
     local text = to_string(..., 1, name, select("#", ...))
     charge(price + #text / 2)
-    return (convert(text))
+    return (sandbox.made(convert(text)))
   end
 end
 conversion("reverse", string.reverse, 15)

@@ -141,7 +141,7 @@ function library.unpack(...)
       configure(reader, option)
     elseif option ~= "x" then
       charge(15 + size / 8)
-      local field = sub(data, offset + 1, offset + size)
+      local field = sandbox.made(sub(data, offset + 1, offset + size))
       local is_text = option == "c" or option == "s"
       values[#values + 1] = is_text and field or unpack_number(reader, option, field)
     end

@@ -30,7 +30,7 @@ function library.concat(...)
     pieces[index - first + 1], size = piece, size + #piece
   end
   charge(30 + #pieces * (3 + #separator / 2) + size / 4)
-  return concat(pieces, separator)
+  return (sandbox.made(concat(pieces, separator)))
 end
 
 -- The instructions of the loop pay for the moves. A move into a hole makes a new key.
@@ -51,12 +51,13 @@ function library.insert(...)
   if type(list) ~= "table" then check("table", list, 1, "insert", count) end
   if count == 2 then
     check_writable(list)
+    sandbox.charge_store(list, #list + 1, position)
     rawset(list, #list + 1, position)
   elseif count == 3 then
     position = to_int(position, 2, "insert", count)
     check_writable(list)
     pay_for_moves(list, position)
-    if value == nil then sandbox.note_removal(list) end
+    sandbox.charge_store(list, math.max(position, #list + 1), value)
     insert(list, position, value)
   else
     fail("wrong number of arguments to 'insert'")
@@ -71,7 +72,7 @@ function library.remove(...)
   if position < 1 or position > size then return end
   check_writable(list)
   pay_for_moves(list, position)
-  sandbox.note_removal(list)
+  sandbox.charge_store(list, size, nil)
   return remove(list, position)
 end
 

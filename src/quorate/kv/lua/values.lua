@@ -3,7 +3,19 @@ local sandbox = ...
 local charge = sandbox.charge
 local type, tonumber = type, tonumber
 
+local HASHED_BYTES, FREE_BYTES, PYTHON_UNITS = 32, 32768, 60
+
 sandbox.null = newproxy()
+
+-- Takes and returns a new string. Once a run has many of its length, see `similar_strings.py`.
+function sandbox.made(text)
+  if #text < HASHED_BYTES then return text end
+  local totals, size = sandbox.run.bytes_by_length, #text
+  local total = totals[size] or 0
+  totals[size] = total + size
+  if total > FREE_BYTES then charge(PYTHON_UNITS + sandbox.python.add_string(text)) end
+  return text
+end
 
 function sandbox.text(number)
   if number ~= number then return "nan" end -- its sign depends on the processor
