@@ -40,9 +40,9 @@ def main() -> None:
     run("return 1")
     scripts = ENDLESS | SLOW_CALLS | SOURCES | UNCOUNTED
     for name in sys.argv[1:] or scripts:
-        print(
-            f"{name:20} {max(seconds(scripts[name]) for _ in range(3)) * 1e3:7.1f} ms", flush=True
-        )
+        longest = max(seconds(scripts[name]) for _ in range(3))
+        note = "  (not counted: more keys take longer)" if name in UNCOUNTED else ""
+        print(f"{name:20} {longest * 1e3:7.1f} ms{note}", flush=True)
     print(f"{'rate limiter':20} {min(limiter_seconds() for _ in range(10)) * 1e6:7.1f} us")
 
 

@@ -292,29 +292,14 @@ def test_only_strings_with_one_hash_pay_for_being_compared(count):
 
 
 SORT = "pcall(table.sort, {1, 2}, f)"
-WITHOUT_MEMORY = """
-import resource, sys
-from pathlib import Path
-from tests.kv.lua_host import run
-
-run("return 1")
-size = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize() + 4_000_000
-resource.setrlimit(resource.RLIMIT_AS, (size, size))
-for catcher in sys.argv[1:]:
-    try:
-        print(run("local function f() local s = ('x'):rep(1e5) return s" + "..s" * 99 + " end "
-            "local function g() end " + catcher))
-    except Exception as error:
-        print(type(error).__name__, str(error).splitlines()[0])
-"""
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a limit on the address space")
 def test_lack_of_memory_is_never_a_result(pytestconfig):
     catchers = [*CATCHERS, SORT, "f()", "pcall(coroutine.wrap(f))"]
-    command = [sys.executable, "-c", WITHOUT_MEMORY, *catchers]
+    command = [sys.executable, "-m", "tests.kv.lua_without_memory", *catchers]
     output = subprocess.check_output(command, cwd=pytestconfig.rootpath, text=True, timeout=60)
-    assert output.splitlines() == ["LuaMemoryError not enough memory"] * len(catchers)
+    assert output.splitlines() == ["LuaMemoryError"] * len(catchers) + ["OSError"]
 
 
 @pytest.mark.parametrize("text", ["not enough memory", "sandbox:1: not enough memory"])

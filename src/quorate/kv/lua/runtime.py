@@ -1,6 +1,7 @@
 """One state of Lua with the libraries in it, and its calls into Python."""
 
 import hashlib
+import mmap
 from collections.abc import Callable, Sequence
 from importlib import resources
 from typing import Any, Final, NamedTuple, NoReturn
@@ -43,6 +44,7 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
 _RUN_UNITS: Final = 600
 _ARGUMENT_UNITS: Final = 20
 _MAX_CACHED_STEPS: Final = 4_000_000
+_NEEDED_BYTES: Final = 64 * 1024 * 1024
 
 
 class Compiled(NamedTuple):
@@ -55,6 +57,14 @@ class Compiled(NamedTuple):
 
 def _no_attribute(*_: object) -> NoReturn:
     raise AttributeError("Lua has no access to attributes")
+
+
+def _check_memory() -> None:
+    """Raises `OSError` unless a script could get its memory. No page is touched.
+
+    If an allocation fails while lupa hands a value to Lua, the process hangs with the GIL held.
+    """
+    mmap.mmap(-1, _NEEDED_BYTES, flags=mmap.MAP_PRIVATE).close()
 
 
 class Runtime:
@@ -91,6 +101,7 @@ class Runtime:
         compiled = self._cache.get((source, is_library))
         if compiled is not None:
             return compiled
+        _check_memory()
         text = b"".join(source.partition(b"\n")[1:]) if source.startswith(b"#!") else source
         steps, problem, body, longest_code = self._compile(text, is_library)
         if problem is not None:
@@ -113,6 +124,7 @@ class Runtime:
     ) -> Reply:
         """Does one of the tasks of `running.lua`, with keys and arguments."""
         body, _, longest_code = self.compile(source, is_library=task != b"script")
+        _check_memory()
         keys, arguments = words
         units = (MAX_SCRIPT_STEPS - host.steps) * UNITS_PER_STEP - _RUN_UNITS
         units -= _ARGUMENT_UNITS * (len(keys) + len(arguments))
