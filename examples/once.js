@@ -5,7 +5,8 @@
 const { setTimeout: sleep } = require("node:timers/promises");
 const Redis = require("ioredis");
 
-// The replies after which the same request is sent again. A script must not answer with these.
+// The replies after which the same request is sent again. A script must not answer with these,
+// nor with SESSIONEXPIRED.
 const TRY_AGAIN = /^(UNKNOWN|NOTEXECUTED|NOTLEADER|TOOMANYSESSIONS) /;
 
 class Session {

@@ -6,7 +6,8 @@ require "redis"
 
 # One write at a time: each thread needs a session of its own.
 class Session
-  # The replies after which the same request is sent again. A script must not answer with these.
+  # The replies after which the same request is sent again. A script must not answer with these,
+  # nor with SESSIONEXPIRED.
   TRY_AGAIN = /\A(UNKNOWN|NOTEXECUTED|NOTLEADER|TOOMANYSESSIONS) /
 
   def initialize(addresses)

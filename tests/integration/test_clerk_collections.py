@@ -138,6 +138,8 @@ def test_places(clerk, key):
     assert towns.position("Palermo") == pytest.approx((13.361389, 38.115556))
     assert towns.distance_m("Palermo", "Catania") == 166274.1516
     assert towns.position("Rome") is towns.distance_m("Rome", "Palermo") is None
+    with pytest.raises(ValueError, match="limit must be at least 1"):
+        towns.near(longitude=15, latitude=37, radius_m=1, limit=0)
     assert towns.near(longitude=15, latitude=37, radius_m=200_000, limit=1) == [
         (b"Catania", pytest.approx(56441.3), towns.position("Catania"))
     ]

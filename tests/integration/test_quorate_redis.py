@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
+from redis.connection import _RESP2Parser
 from tests.integration.eventually import HANG_S
 from tests.integration.lossy_proxy import losing_reply
 
@@ -167,11 +168,22 @@ async def test_large_values_and_replies(url, make, key):
     assert await done(client.incr(key)) == 1
 
 
+async def test_new_login_replaces_one_that_is_refused(url, make):
+    """Each link began with the old password, so the new one never reached a node."""
+    admin, client = make(url), make(url)
+    for password in ("old", "new"):
+        await done(admin.execute_command(f"ACL SETUSER changing on +acl resetpass >{password}"))
+        assert await done(client.auth(password, "changing"))
+        await done(client.connection_pool.disconnect())
+    assert await done(client.acl_whoami()) in ("changing", b"changing")
+    await done(admin.acl_deluser("changing"))
+
+
 async def test_clients_share_sessions(cluster, make, key):
     options = {"host": cluster.servers[2]}
     for n in range(1, 21):
         assert await done(make(**options).incr(key)) == n
-    (session,) = cluster_of(options).idle
+    (session,) = cluster_of(options).idle_sessions(b"default")
     assert session.next_seq > 2
 
 
@@ -194,12 +206,12 @@ async def test_cancelled_call_leaves_no_reply_behind(cluster, key):
 
 
 FORKS = """
-import os, sys, quorate
+import ctypes, os, sys, quorate
 url, key = sys.argv[1:]
 clients = [quorate.Redis.from_url(url, single_connection_client=one) for one in (False, True)]
 for client in clients:
     client.incr(key)
-child = os.fork()
+child = {fork}()
 for client in clients * 10:
     client.incr(key)
 if child:
@@ -213,9 +225,19 @@ def python(program, *arguments):
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-def test_fork(url, key):
-    result = python(FORKS, url, key)
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+def test_fork(url, key, fork):
+    """After a fork in C, both processes wrote in one session: equal writes were executed once."""
+    result = python(FORKS.format(fork=fork), url, key)
     assert (result.stdout, result.stderr) == ("42\n", "")
+
+
+def test_error_of_a_script_is_no_failure_of_the_link(url, key):
+    """With this parser, the batch was sent again until its outcome was reported as unknown."""
+    with quorate.Redis.from_url(url, parser_class=_RESP2Parser, protocol=2) as client:
+        with pytest.raises(redis.BusyLoadingError):
+            client.eval("redis.call('INCR', KEYS[1]) return {err = 'LOADING it'}", 1, key)
+        assert client.incr(key) == 2
 
 
 def test_without_redis_py():
@@ -273,6 +295,7 @@ async def test_tls_and_passwords(tmp_path, make):
                 await done(client.incr("n"))
         app = make(f"rediss://app:secret@{host}", **tls)
         assert await done(app.incr("n")) == 1
+        await done(app.reset())  # it has the login of its options again
         cluster.kill(1)
         assert await done(app.incr("n")) == 2
         with pytest.raises(redis.exceptions.NoPermissionError):

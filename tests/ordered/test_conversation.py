@@ -3,11 +3,13 @@
 import random
 
 import pytest
+import redis
 from tests.node.cluster import SECOND, Cluster
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
 from quorate.ordered.conversation import Conversation
 from quorate.ordered.known_cluster import KnownCluster
+from quorate.ordered.route import is_busy
 from quorate.ordered.steps import Connect, Exchange, Pause, StepResult
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.wire.announcement import Levels
@@ -205,11 +207,36 @@ def test_expired_session_is_replaced_unless_a_reply_was_lost():
     assert driver.call("INCR n") == [4]
 
 
-def test_change_of_users_is_not_sent_again():
+def test_users_that_take_turns_keep_their_sessions():
+    """Each turn opened a session, until the cluster had none left for any client."""
+    cluster = started(session_limits=SessionLimits(client_sessions=2))
+    one = Driver(cluster, timeout_s=1)
+    other = Driver(cluster, timeout_s=1, known=one.known)
+    other.call("ACL SETUSER app on >secret +@all ~*", "AUTH app secret")
+    for n in range(1, 7, 2):
+        assert one.call("INCR n") + other.call("INCR n") == [n, n + 1]
+        other.link = None
+
+
+def test_hello_cannot_bring_an_earlier_login_back():
     driver = Driver(started())
-    driver.lose_reply(lambda: None, to=b"ACL")
+    driver.call("ACL SETUSER app on >secret +@all", "AUTH app secret")
+    assert "options" in str(driver.call("HELLO 2 AUTH default any", "AUTH app secret")[0])
+    driver.link = None
+    assert driver.call("ACL WHOAMI") == [b"app"]
+
+
+def test_postponed_login_is_known_as_redis_py_reports_it():
+    text = "TRYAGAIN too many failed logins from this address: this one was not checked"
+    assert is_busy(redis.connection.DefaultParser.parse_error(text))
+
+
+@pytest.mark.parametrize("line", ["ACL DELUSER app", "QUORATE.ASK 2 QUORATE.MEMBER REMOVE 9"])
+def test_change_of_users_or_members_is_not_sent_again(line):
+    driver = Driver(started())
+    driver.lose_reply(lambda: None, to=line.encode().split()[0])
     with pytest.raises(OutcomeUnknownError):
-        driver.call("ACL DELUSER app")
+        driver.call(line)
 
 
 def test_session_of_an_earlier_cluster_is_not_taken_for_another():
@@ -217,7 +244,7 @@ def test_session_of_an_earlier_cluster_is_not_taken_for_another():
     old.call("INCR n")
     other = Driver(cluster, seed=1)
     other.call("INCR n", "INCR n")
-    assert other.known.idle[0].id == old.known.idle[0].id
+    assert other.known.idle_sessions(b"default")[0].id == old.known.idle_sessions(b"default")[0].id
     assert Driver(cluster, known=old.known).call("INCR n") == [3]
 
 

@@ -113,7 +113,7 @@ class LocalCommands:
             look = partial(self._look, len(clients))
             reply = self._server.execute(command.name, arguments, look, now, level=level)
         elif command.group == "quorate":
-            reply = self._about_the_cluster(command.name, arguments, len(clients), now)
+            reply = self._about_the_cluster(command.name, arguments, connection, len(clients), now)
         else:
             reply = _about_the_connection(command, arguments, connection, level)
         # HELLO and RESET change the protocol of their own reply.
@@ -126,7 +126,7 @@ class LocalCommands:
         return self._overview.client_address(member)
 
     def _about_the_cluster(
-        self, name: str, arguments: Arguments, connections: int, now: int
+        self, name: str, arguments: Arguments, connection: Connection, connections: int, now: int
     ) -> Reply:
         leader_address = self._overview.leader_address
         match name:
@@ -135,7 +135,8 @@ class LocalCommands:
             case "quorate.servers":
                 return self._overview.servers
             case "quorate.cluster":
-                return (self._overview.info.cluster_id, *self._overview.servers)
+                user = connection.state.user_name
+                return (self._overview.info.cluster_id, user, *self._overview.servers)
             case "quorate.status":
                 return msgspec.json.encode(self._look(connections).status)
             case "quorate.snapshot":

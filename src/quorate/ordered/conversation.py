@@ -15,9 +15,17 @@ from quorate.ordered.route import NoRouteError, Route
 from quorate.ordered.runs import Handling, handling_of, next_run
 from quorate.ordered.steps import Steps, Words
 
-_SETTINGS = frozenset({"auth", "client|setname", "hello", "select"})
+_SETTINGS = frozenset({"client|setname", "select"})
 _NOT_REPEATED = frozenset(
-    {"acl|deluser", "acl|setuser", "client|kill", "config|set", "debug", "quorate.member"}
+    {
+        "acl|deluser",
+        "acl|setuser",
+        "client|kill",
+        "config|set",
+        "debug",
+        "quorate.ask",
+        "quorate.member",
+    }
 )
 _LOCAL_IN_TRANSACTIONS = frozenset(
     {b"CLIENT", b"COMMAND", b"CONFIG", b"INFO", b"LASTSAVE", b"ROLE", b"TIME", b"WAIT"}
@@ -76,18 +84,45 @@ class Conversation:
             case "unwatch":
                 self._watched = {}
                 return b"OK"
+            case "reset" if len(words) == 1:
+                self._watched, self._route.settings = {}, {}
+                self._route.unlink()
+                return b"RESET"
             case "select" if self._watched:
                 return CommandError("SELECT after WATCH is not supported: use another client")
+            case _:
+                return (yield from self._on_node(name, words))
+
+    def _on_node(self, name: str, words: Words) -> Steps[Any]:
+        match name:
+            case "auth":
+                return (yield from self._log_in(words))
+            case "hello" if len(words) > 1:
+                return CommandError("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
                 return CommandError("CLIENT REPLY is not supported: each call needs its reply")
             case _ if name in _NOT_REPEATED:
                 return (yield from self._courier.send_once(words))
         (reply,) = yield from self._courier.read([words])
+        if name in _SETTINGS and not isinstance(reply, Exception):
+            self._route.settings[name] = words
+        return reply
+
+    def _log_in(self, words: Words) -> Steps[Any]:
+        route, before = self._route, self._route.settings
+        try:
+            yield from route.link()
+        except NoRouteError as failure:
+            if failure.refusal is None:
+                raise
+            route.settings = before | {"auth": words}  # the earlier password may have been changed
+        try:
+            (reply,) = yield from self._courier.read([words])
+        finally:
+            route.settings = before
         if not isinstance(reply, Exception):
-            if name == "reset":
-                self._watched, self._route.settings = {}, {name: words}
-            elif name in _SETTINGS:
-                self._route.settings[name] = words
+            route.settings["auth"] = words
+            route.user = words[1] if len(words) > 2 else b"default"
         return reply
 
     def _watch(self, keys: Words) -> Steps[Any]:

@@ -83,8 +83,9 @@ class Courier:
 
     def write(self, commands: list[Words]) -> Steps[list[Any]]:
         """Sends commands as a batch of a session."""
-        idle = self._cluster.idle
-        session = self._cluster.borrow_session(self._route.now)
+        yield from self._route.link()
+        idle = self._cluster.idle_sessions(self._route.user)
+        session = idle.borrow(self._route.now)
         try:
             while True:
                 if session is None:

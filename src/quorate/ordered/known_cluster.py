@@ -30,21 +30,33 @@ class BatchSession(msgspec.Struct):
     next_seq: int = 1
 
 
+class IdleSessions(deque[BatchSession]):
+    """The sessions of one user that no call uses, the latest last."""
+
+    def borrow(self, now: int) -> BatchSession | None:
+        try:
+            while now - (session := self.pop()).used_at > MAX_IDLE_US:
+                pass
+        except IndexError:
+            return None
+        return session
+
+
 class KnownCluster:
-    """The cluster at some addresses, for one user.
+    """The cluster at some addresses.
 
     Attributes:
         given: the addresses from the program.
         preferred: the address to try first.
         id: of the cluster; None before a node has answered.
-        idle: sessions that no call uses, the latest last.
     """
 
     def __init__(self, given: tuple[str, ...]) -> None:
         self.given = given
         self.preferred = given[0]
         self.id: bytes | None = None
-        self.idle: deque[BatchSession] = deque(maxlen=MAX_IDLE_SESSIONS)
+        self._idle: dict[bytes, IdleSessions] = {}
+        self._process = 0
         self._members: tuple[int, list[str]] = (0, [])
 
     def addresses(self) -> list[str]:
@@ -69,14 +81,13 @@ class KnownCluster:
         self.id, self.preferred = cluster_id, address
         return True
 
-    def borrow_session(self, now: int) -> BatchSession | None:
-        try:
-            while now - (session := self.idle.pop()).used_at > MAX_IDLE_US:
-                pass
-        except IndexError:
-            return None
-        return session
+    def idle_sessions(self, user: bytes) -> IdleSessions:
+        """Returns the sessions of the user with this name. No other user can write in them."""
+        idle = self._idle
+        return idle.get(user) or idle.setdefault(user, IdleSessions(maxlen=MAX_IDLE_SESSIONS))
 
-    def disown_sessions(self) -> None:
-        """Leaves all sessions to the parent of a fork. Borrowed ones go back to the old deque."""
-        self.idle = deque(maxlen=MAX_IDLE_SESSIONS)
+    def enter_process(self, process: int) -> None:
+        """Leaves all sessions to the parent after a fork, borrowed ones included."""
+        if process != self._process:
+            self._idle = {}  # first, because another thread may compare the process meanwhile
+            self._process = process

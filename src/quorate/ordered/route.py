@@ -20,6 +20,7 @@ _BUSY = (
     "NOTLEADER ",
     "NOTEXECUTED it",
     "TRYAGAIN too many",
+    "too many failed logins",  # redis-py may have removed TRYAGAIN
 )
 """With more than their codes, which the error of a script may have too."""
 _TOO_OLD = (
@@ -55,11 +56,13 @@ class Route:
 
     Attributes:
         now: the time of the last step.
-        settings: commands that each new link begins with, by name.
+        user: the name by which the last node knew this connection.
+        settings: commands that each new link begins with, by name; `auth` is sent first.
     """
 
     def __init__(self, cluster: KnownCluster, timeout_us: int | None, rng: random.Random) -> None:
         self.now = 0
+        self.user = b""
         self.settings: dict[str, Words] = {}
         self._cluster = cluster
         self._timeout_us = timeout_us
@@ -68,12 +71,16 @@ class Route:
         self._progress_at = 0
         self._asked_at = 0
 
+    def unlink(self) -> None:
+        """Lets the next command have a new link."""
+        self._address = None
+
     def begin(self, now: int, *, is_linked: bool) -> None:
         """Begins a call."""
         self.now = now
         self.note_progress()
         if not is_linked:
-            self._address = None
+            self.unlink()
 
     def note_progress(self) -> None:
         """Lets the timeout begin again, so that a long pipeline gets the time that it takes."""
@@ -86,11 +93,15 @@ class Route:
         Raises:
             NoRouteError: they were not sent.
         """
+        yield from self.link()
+        return (yield from self._step(Exchange(commands)))
+
+    def link(self) -> Steps[None]:
+        """Finds a node if there is no link, or raises `NoRouteError`."""
         if self._address is not None and self.now - self._asked_at > MEMBERS_INTERVAL_US:
             yield from self._greet(self._address, [])
         while self._address is None:
             yield from self._connect()
-        return (yield from self._step(Exchange(commands)))
 
     def move_on(self, trouble: object) -> Steps[None]:
         """Leaves the present node, and pauses.
@@ -117,12 +128,13 @@ class Route:
     def _connect(self) -> Steps[None]:
         """Tries each address once."""
         refusal = failure = None
+        settings = [self.settings[name] for name in sorted(self.settings)]
         for address in self._cluster.addresses():
             if failure is not None:
                 self._check_time(failure, refusal)
             result = yield from self._step(Connect(address))
             if result.failure is None:
-                result = yield from self._greet(address, list(self.settings.values()))
+                result = yield from self._greet(address, settings)
             failure = result.failure
             if failure is None:
                 return
@@ -152,7 +164,7 @@ class Route:
         for reply in replies:
             if isinstance(reply, Exception):
                 return NotExecutedError(_TOO_OLD) if "unknown command" in str(reply) else reply
-        cluster_id, index, *members = replies[-1]
+        cluster_id, self.user, index, *members = replies[-1]
         if self._cluster.learn(address, cluster_id, index, [each.decode() for each in members]):
             return None
         return NotExecutedError(f"{address} belongs to another cluster")

@@ -99,6 +99,8 @@ def _degrees(longitude: float, latitude: float) -> tuple[bytes, bytes]:
 
 def _search(radius_m: float, limit: int | None) -> tuple[bytes, ...]:
     radius = encode_float("radius_m", radius_m)
+    if limit == 0:
+        raise ValueError("limit must be at least 1, or None")
     count = () if limit is None else (b"COUNT", encode_count("limit", limit))
     return b"BYRADIUS", radius, b"M", b"ASC", *count, b"WITHCOORD", b"WITHDIST"
 

@@ -49,11 +49,14 @@ class OnceConnection:
         self._options = options | _OF_LINKS
         self._options["socket_timeout"] = options.get("socket_timeout") or SOCKET_TIMEOUT_S
         self._options.pop("retry_on_error", None)
+        # Parsers other than hiredis take `LOADING` from a script for a failure of the link.
+        self._options.pop("parser_class", None)
         self._link: Any = None
         self._link_pid = 0
         self._replies: deque[Any] = deque()
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
-        self._conversation = Conversation(cluster_of(options), timeout_us, random.SystemRandom())
+        self._cluster = cluster_of(options)
+        self._conversation = Conversation(self._cluster, timeout_us, random.SystemRandom())
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_unconnected"), name)
@@ -95,6 +98,8 @@ class OnceConnection:
         return link
 
     def _begin(self, commands: list[Words]) -> Steps[list[Any]]:
+        # Not by `os.register_at_fork`: a server such as uWSGI forks without Python's hooks.
+        self._cluster.enter_process(os.getpid())
         return self._conversation.call(commands, monotonic_us(), is_linked=self.is_connected)
 
     def _advance(self, call: Steps[list[Any]], result: StepResult | None) -> Step | None:

@@ -5,7 +5,6 @@ import re
 import threading
 from functools import lru_cache
 from typing import Any
-from weakref import WeakSet
 
 from quorate.clerk.addresses import address_texts, parse_servers
 from quorate.ordered.known_cluster import KnownCluster
@@ -14,7 +13,6 @@ RETRY_TIMEOUT_S = 30.0
 MAX_KNOWN_CLUSTERS = 1024
 
 _SEVERAL_HOSTS = re.compile(r"(\w+://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?#].*|)")
-_clusters: WeakSet[KnownCluster] = WeakSet()
 _lock = threading.Lock()
 
 
@@ -56,7 +54,7 @@ def cluster_of(options: dict[str, Any]) -> KnownCluster:
     port = options.get("port", 6379)
     hosts = address_texts(options.get("host", "localhost"))
     given = parse_servers([_with_port(host, port) for host in hosts])
-    return _known_cluster(given, options.get("username"))
+    return _known_cluster(given)
 
 
 def _with_port(host: str, port: int) -> str:
@@ -67,18 +65,10 @@ def _with_port(host: str, port: int) -> str:
 
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
-def _known_cluster(given: tuple[str, ...], _username: str | None) -> KnownCluster:
-    cluster = KnownCluster(given)
-    _clusters.add(cluster)
-    return cluster
-
-
-def _begin_child() -> None:
-    _lock.release()
-    for cluster in _clusters:
-        cluster.disown_sessions()
+def _known_cluster(given: tuple[str, ...]) -> KnownCluster:
+    return KnownCluster(given)
 
 
 os.register_at_fork(
-    before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_begin_child
+    before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_lock.release
 )
