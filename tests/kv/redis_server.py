@@ -1,6 +1,6 @@
 """An unmodified Redis, to compare with.
 
-It is the program that `QUORATE_TEST_REDIS` names, or `build/redis/bin/redis-server`, or Debian's:
+It is the program that `REDIS_FOR_TESTS` names, or `build/redis/bin/redis-server`, or Debian's:
 `redis-check-rdb` of the package redis-tools is a whole Redis if it is called `redis-server`.
 """
 
@@ -20,7 +20,7 @@ from tests.integration.eventually import eventually
 from tests.node.cluster import encode
 
 PROGRAM = (
-    os.environ.get("QUORATE_TEST_REDIS")
+    os.environ.get("REDIS_FOR_TESTS")
     or shutil.which(str(Path(__file__).parents[2] / "build/redis/bin/redis-server"))
     or shutil.which("redis-check-rdb")
 )
@@ -39,7 +39,7 @@ VERSION = _version()
 
 def needs_redis(major=7, minor=0):
     """Returns a mark that skips a test without a Redis of at least this version."""
-    reason = f"needs Redis {major}.{minor} or later: name its redis-server in QUORATE_TEST_REDIS"
+    reason = f"needs Redis {major}.{minor} or later: name its redis-server in REDIS_FOR_TESTS"
     return pytest.mark.skipif((major, minor) > VERSION, reason=reason)
 
 
