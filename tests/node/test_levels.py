@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from tests.node.cluster import LEVEL_1, SECOND, Cluster
 
-from quorate.raft.messages import AppendEntriesAnswer
+from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import LEVELS
@@ -173,6 +173,24 @@ def test_commands_wait_for_the_first_leader():
     cluster.run_until_led()
     cluster.run(SECOND)
     assert client.take() == b"+OK\r\n"
+
+
+def test_commands_wait_on_a_follower_that_has_only_the_first_entry():
+    """The second one sets the level. Between both, commands were answered `unknown command`."""
+    cluster = Cluster()
+    cluster.holds = lambda packet: isinstance(packet.message, AppendEntries)
+    while not cluster.held:
+        cluster.run(SECOND // 100)
+    packet = next(each for each in cluster.held if each.message.entries)
+    first = msgspec.structs.replace(packet.message, entries=packet.message.entries[:1])
+    cluster.hand_over(msgspec.structs.replace(packet, message=first))
+    cluster.settle()
+    client = cluster[packet.to].connect()
+    client.send("SADD", "set", "member")
+    cluster.settle()
+    cluster.release()
+    cluster.run(SECOND)
+    assert client.take_replies() == [1]
 
 
 def test_operator_raises_the_level(cluster):

@@ -76,7 +76,7 @@ class ClusterLevel:
 
         A node that has just started has not applied its log yet, and must not refuse commands that
         the cluster has. They wait, as all do, until it has caught up. A new cluster has no level
-        before its first leader has set it.
+        before its first leader has set it, with the second entry.
         """
         if self.is_latest:
             return self.levels.highest
@@ -84,7 +84,8 @@ class ClusterLevel:
         is_snapshot_unread = (
             replica.state.last_applied == 0 < raft.snapshot.index and not replica.restored_bytes
         )
-        return self.levels.highest if raft.last_index == 0 or is_snapshot_unread else self._coming
+        is_new = raft.last_index <= 1 and not raft.is_leader
+        return self.levels.highest if is_new or is_snapshot_unread else self._coming
 
     @property
     def _coming(self) -> int:
