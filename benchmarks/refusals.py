@@ -11,6 +11,7 @@ requests as fast as the leader lets them. They share the processors with the nod
 import argparse
 import asyncio
 import contextlib
+import logging
 import random
 import socket
 import statistics
@@ -159,6 +160,7 @@ def print_table(results: dict[str, list[Turn]]) -> None:
 
 
 def main() -> None:
+    logging.getLogger("asyncio").disabled = True  # uvloop reports connections that are cut off
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.5, help="duration of each turn")

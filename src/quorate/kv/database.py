@@ -19,7 +19,7 @@ from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import END, HashedDict
 from quorate.kv.journal import Journal
-from quorate.kv.packing import KEY_BYTES, pack, size_of, unpack
+from quorate.kv.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
 from quorate.kv.values import (
     Expiring,
     Growing,
@@ -163,8 +163,15 @@ class Database:
             self._record(key)
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
-        if deadline_ms is not None or type(value) is not bytes:
+        if type(value) is not bytes:
             self._replace(key, self._values.get(key), value, deadline_ms)
+            return
+        if deadline_ms is not None:
+            old = self._values.set_by_hash(key_hash, key, Expiring(value, deadline_ms))
+            self._move_deadline(key, old, deadline_ms)
+            self.size += KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value)
+            if old is not None:
+                self._uncount(key, old)
             return
         old = self._values.set_by_hash(key_hash, key, value)
         if type(old) is bytes:  # by far the most frequent
@@ -192,14 +199,7 @@ class Database:
     def _replace(
         self, key: bytes, old: Stored | None, value: Kept, deadline_ms: int | None
     ) -> None:
-        old_deadline_ms = old.deadline_ms if isinstance(old, Expiring) else None
-        if deadline_ms != old_deadline_ms:
-            if old_deadline_ms is not None:
-                self._deadlines.remove(_due(old_deadline_ms) + key)
-            if deadline_ms is not None:
-                self._deadlines.add(_due(deadline_ms) + key)
-        if deadline_ms is not None:
-            self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
+        self._move_deadline(key, old, deadline_ms)
         if old is not None:
             self._uncount(key, old, value)
         kept: Kept = pack(value) if isinstance(value, Collection) else value
@@ -210,6 +210,16 @@ class Database:
             value.counted_deadline_ms = value.next_deadline_ms
             self._field_deadlines.add(_due(value.counted_deadline_ms) + key)
             self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
+
+    def _move_deadline(self, key: bytes, old: Stored | None, deadline_ms: int | None) -> None:
+        old_deadline_ms = old.deadline_ms if isinstance(old, Expiring) else None
+        if deadline_ms != old_deadline_ms:
+            if old_deadline_ms is not None:
+                self._deadlines.remove(_due(old_deadline_ms) + key)
+            if deadline_ms is not None:
+                self._deadlines.add(_due(deadline_ms) + key)
+        if deadline_ms is not None:
+            self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
 
     def delete(self, key: bytes) -> bool:
         """Removes a key. Returns whether it existed."""

@@ -13,7 +13,7 @@ from quorate.kv.values import Expiring, Kept, Packed, Stored, Value
 
 KEY_BYTES: Final = 120
 """Of a key with a string, without their own bytes."""
-_DEADLINE_BYTES: Final = 120
+DEADLINE_BYTES: Final = 120
 _PACKED_BYTES: Final = 48
 _COLLECTION_BYTES: Final = 500
 
@@ -42,8 +42,10 @@ def unpack(kept: Kept) -> Value:
 
 def size_of(key: bytes, stored: Stored) -> int:
     """Returns the computed memory of a key and its value, in bytes."""
+    if type(stored) is bytes:
+        return KEY_BYTES + len(key) + len(stored)
     if isinstance(stored, Expiring):
-        return _DEADLINE_BYTES + len(key) + size_of(key, stored.value)
+        return DEADLINE_BYTES + len(key) + size_of(key, stored.value)
     if isinstance(stored, Packed):
         return KEY_BYTES + len(key) + _PACKED_BYTES + len(stored.data)
     return (

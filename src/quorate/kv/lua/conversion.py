@@ -95,6 +95,8 @@ class Converter:
         if isinstance(reply, bytes):
             self.units += len(reply) // BYTES_PER_UNIT + self._strings.add(reply)
             return reply
+        if type(reply) is list:  # much quicker than by `_content`
+            return self._table(self._items(reply))
         if isinstance(reply, int):
             return float(reply)
         if reply is None or isinstance(reply, NullArray):

@@ -45,6 +45,8 @@ _RUN_UNITS: Final = 600
 _ARGUMENT_UNITS: Final = 20
 _MAX_CACHED_STEPS: Final = 4_000_000
 _NEEDED_BYTES: Final = 64 * 1024 * 1024
+_RUNS_PER_CHECK: Final = 32
+"""To check for that memory takes a third of a short run, which uses up hardly any."""
 
 
 class Compiled(NamedTuple):
@@ -83,6 +85,7 @@ class Runtime:
         self._table = self._lua.table_from
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
+        self._runs = 0  # short ones in a row
         self._strings = SimilarStrings()
         self._raised: BaseException | None = None
         python = {**_HELPERS, b"call": self._call, b"may_call": self._may_call, b"log": self._log}
@@ -124,7 +127,8 @@ class Runtime:
     ) -> Reply:
         """Does one of the tasks of `running.lua`, with keys and arguments."""
         body, _, longest_code = self.compile(source, is_library=task != b"script")
-        _check_memory()
+        if self._runs % _RUNS_PER_CHECK == 0:
+            _check_memory()
         keys, arguments = words
         units = (MAX_SCRIPT_STEPS - host.steps) * UNITS_PER_STEP - _RUN_UNITS
         units -= _ARGUMENT_UNITS * (len(keys) + len(arguments))
@@ -146,6 +150,7 @@ class Runtime:
         if raised is not None:
             raise raised
         host.steps = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
+        self._runs = self._runs + 1 if host.steps < MAX_SCRIPT_STEPS // _RUNS_PER_CHECK else 0
         if limit is not None:
             raise LimitError(as_line(limit))
         return read_result(iter(result) if long_result is None else long_result.values())
