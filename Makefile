@@ -30,7 +30,7 @@ help:  ## list the targets
 demo: $(INSTALLED)  ## three real servers, killed and restarted under load, in half a minute
 	$(VENV)/bin/quorate demo
 
-compile: $(COMPILED)  ## compile the core, in two minutes; needs a C compiler and the headers of Python
+compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler and the headers of Python
 
 test: $(INSTALLED)  ## all quick tests, in two stages
 	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak"
