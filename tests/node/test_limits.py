@@ -785,6 +785,19 @@ def test_connection_works_after_timeouts(cluster):
         client.unread.clear()
 
 
+def test_idle_connections_are_small(cluster):
+    # With its 30th attribute, each connection got a dict of 1.6 kB, which CPython does not share.
+    server = without_leader(cluster)
+    tracemalloc.start()
+    try:
+        clients = [server.connect() for _ in range(200)]
+        snapshot = tracemalloc.take_snapshot()
+    finally:
+        tracemalloc.stop()
+    in_node = snapshot.filter_traces([tracemalloc.Filter(True, "*/quorate/*")])
+    assert sum(trace.size for trace in in_node.traces) < len(clients) * 4_500
+
+
 def test_gone_clients_leave_nothing(cluster):
     server = without_leader(cluster)
     value = "v" * 10_000

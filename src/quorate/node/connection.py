@@ -98,6 +98,39 @@ class Connection:
         is_gone: the client has disconnected.
     """
 
+    __slots__ = (
+        "_limits",
+        "_memory",
+        "_output",
+        "_output_bytes",
+        "_pending",
+        "_sendable_bytes",
+        "_slots",
+        "active_at",
+        "addresses",
+        "awaited",
+        "backlog",
+        "clearance",
+        "closing",
+        "command",
+        "final_reply",
+        "hold",
+        "id",
+        "is_gone",
+        "is_incomplete",
+        "is_paced",
+        "is_writable",
+        "opened_at",
+        "parser",
+        "pending_bytes",
+        "received",
+        "reserved_bytes",
+        "running",
+        "state",
+        "unread",
+        "written_bytes",
+    )
+
     def __init__(
         self,
         connection_id: int,
