@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from importlib.metadata import version
+from pathlib import Path
 
 import pytest
 
@@ -31,3 +32,9 @@ def test_import_does_not_read_metadata():
 
 def test_package_runs_as_command():
     assert run_python("-m", "quorate", "--version") == f"quorate {quorate.__version__} ({BUILD})\n"
+
+
+def test_each_dependency_has_a_lowest_version():
+    # One with an upper limit too was refused, and only `make test-lowest` noticed.
+    script = Path(__file__).parent.with_name("scripts") / "lowest_versions"
+    assert "lupa==2.8" in run_python(script).split()
