@@ -40,6 +40,24 @@ def test_others_pass_slow_scripts(cluster, role, form):
     assert server.node.state.last_applied - first >= 6
 
 
+@pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL"])
+def test_quick_script_is_paced_when_it_gets_many_arguments(cluster, name):
+    """After small batches, large ones were applied in one entry, which caused an election."""
+    body = "for _ in ipairs(ARGV) do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')"
+    library = f"#!lua name=batches\nredis.register_function('batch', function(_, ARGV) {body} end)"
+    other = cluster.leader.connect()
+    ask(cluster, other, "FUNCTION", "LOAD", library)
+    sha = ask(cluster, other, "SCRIPT", "LOAD", body)
+    call = (name, {"EVAL": body, "EVALSHA": sha, "FCALL": "batch"}[name], 0)
+    sending(cluster.leader, encode(*call, "job") * 40)
+    cluster.settle()
+    first = cluster.leader.node.state.last_applied
+    large = sending(cluster.leader, encode(*call, *["job"] * 999) * 6)
+    cluster.settle()
+    assert large.take_replies() == [*range(41, 47)]
+    assert cluster.leader.node.state.last_applied - first >= 6
+
+
 def test_quick_scripts_share_entries_and_keep_their_order(cluster):
     first = cluster.leader.node.state.last_applied
     client = sending(cluster.leader, (encode(*COUNT) + encode("INCR", "n")) * 200)

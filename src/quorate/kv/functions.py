@@ -14,7 +14,7 @@ from quorate.kv.keyspace import Call
 from quorate.kv.replies import OK, Reply, Shape, Shaped, SimpleString
 from quorate.kv.script_host import ScriptHost, spend
 from quorate.kv.script_store import MAX_LIBRARIES_BYTES, SCRIPTS_LEVEL, Function, Library
-from quorate.kv.scripts import compile_source, kill, running_command, split_keys
+from quorate.kv.scripts import compile_source, cost_key, kill, running_command, split_keys
 from quorate.kv.shebang import FLAGS, library_name, shown
 from quorate.kv.subcommands import Subcommands
 from quorate.kv.syntax import is_integer
@@ -45,7 +45,8 @@ def _fcall(
     run = partial(
         call.keyspace.scripts.sandbox.run_function, library.source, function.name, keys, arguments
     )
-    return ScriptHost(call, function.flags, is_read_only=is_read_only).run(run, crc32(name))
+    host = ScriptHost(call, function.flags, is_read_only=is_read_only)
+    return host.run(run, cost_key(name, words))
 
 
 @_running(

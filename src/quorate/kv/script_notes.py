@@ -17,7 +17,7 @@ class ScriptNotes:
     """Estimates of work, and lines for the log.
 
     Attributes:
-        estimates: the steps that the next run may take, by `scripts.cost_keys`; read-only.
+        estimates: the steps that the next run may take, by `scripts.cost_key`; read-only.
         log_lines: of `redis.log`, until the node removes them.
     """
 

@@ -1,5 +1,6 @@
 """The commands on Lua scripts. All go through the log, so every node has and runs every script."""
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 from zlib import crc32
@@ -30,15 +31,27 @@ _SCRIPT = Subcommands("SCRIPT")
 _SHA_BYTES: Final = 40
 _RUNNING: Final = frozenset({b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"})
 _NEVER_ESTIMATED: Final = -1
+_WORD_BYTES: Final = 32
+_SMALL_CALL_BYTES: Final = 1024
+
+
+def cost_key(name: bytes, words: Sequence[bytes]) -> int:
+    """Returns the key in `ScriptNotes.estimates` of a script that gets these keys and arguments.
+
+    Each doubling of their size has a key of its own: that a script was quick with one item says
+    nothing about a batch of a thousand.
+    """
+    size = sum(map(len, words)) + _WORD_BYTES * len(words)
+    return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
 
 
 def cost_keys(calls: list[tuple[int, list[bytes]]]) -> tuple[int, ...]:
-    """Returns the keys in `ScriptNotes.estimates` of those calls that run or compile scripts."""
+    """Returns the `cost_key` of each call that runs or compiles a script."""
     keys: list[int] = []
     for _, words in calls:
         name = words[0]
         if name in _RUNNING:
-            keys.append(crc32(words[1]))
+            keys.append(cost_key(words[1], words[3:]))
         elif name == b"FUNCTION" or (name == b"SCRIPT" and words[1].upper() == b"LOAD"):
             keys.append(_NEVER_ESTIMATED)
     return tuple(keys)
@@ -84,7 +97,8 @@ def _eval(
     sha = sha_of(source)
     script = _keep(call, sha, source, is_loaded=False)
     run = partial(call.keyspace.scripts.sandbox.run_script, script.source, sha, keys, arguments)
-    return ScriptHost(call, script.flags, is_read_only=is_read_only).run(run, crc32(source))
+    host = ScriptHost(call, script.flags, is_read_only=is_read_only)
+    return host.run(run, cost_key(source, words))
 
 
 def _evalsha(
@@ -101,7 +115,8 @@ def _evalsha(
                 keys,
                 arguments,
             )
-            return ScriptHost(call, script.flags, is_read_only=is_read_only).run(run, crc32(sha))
+            host = ScriptHost(call, script.flags, is_read_only=is_read_only)
+            return host.run(run, cost_key(sha, words))
     raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
 
 
