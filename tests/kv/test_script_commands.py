@@ -101,6 +101,15 @@ def test_scripts_of_a_transaction_share_a_budget():
     assert "too many scripts" in last.text
 
 
+@pytest.mark.parametrize("ending", ["while true do end", "local t = {} t[1] = t return t"])
+def test_error_at_a_limit_says_that_nothing_took_effect(ending):
+    """Other errors of a script leave its writes in place, so a caller has to tell them apart."""
+    server = Server()
+    reply = server.write("EVAL", f"redis.call('INCR', 'n') {ending}", 0)
+    assert reply.text.startswith("the script was undone: ")
+    assert server.read("GET", "n") is None
+
+
 def test_script_with_a_refused_reply_is_undone():
     server = Server()
     server.write("SET", "large", bytes(1024 * 1024))

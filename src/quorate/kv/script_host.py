@@ -97,12 +97,12 @@ class ScriptHost:
             reply = script(self)
             call.max_reply_bytes = max_reply_bytes
             call.check_reply(reply_bytes(reply))
-        except CommandError:
+        except CommandError as error:
             keyspace.undo()
             self.steps = MAX_SCRIPT_STEPS
             if self._first_steps:
                 raise no_steps_left() from None
-            raise
+            raise CommandError(f"the script was undone: {error.text}") from None
         finally:
             keyspace.end_recording()
             keyspace.scripts.notes.add_run(cost_key, self.used_steps)
