@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
@@ -152,13 +151,6 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
         with pytest.raises(LimitError):
             run_hostile(ENDLESS[name], used)
         assert [outcome(script, used) for script in scripts] == expected
-
-
-def test_threads_share_a_sandbox():
-    script = "for i = 1, 50 do redis.call('x') end return ARGV[1]"
-    words = [b"%d" % number for number in range(50)]
-    with ThreadPoolExecutor(3) as pool:
-        assert list(pool.map(lambda word: run(script, word), words)) == words
 
 
 def test_real_work_fits():

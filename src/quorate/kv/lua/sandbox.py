@@ -1,6 +1,7 @@
 """Runs scripts and functions. A first line `#!...` of a source is skipped."""
 
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Any
 
 from quorate.kv.errors import CommandError
@@ -10,27 +11,25 @@ from quorate.kv.replies import ErrorReply, Reply
 
 
 class Sandbox:
-    """Holds only caches: no result depends on what it has run before. Threads may share it.
+    """Holds only caches: no result depends on what it has run before.
 
     The methods raise `CommandError` for a source that does not compile, and `LimitError` at a
     limit. An error of the running script is its reply. Exceptions of the host pass through.
     """
 
-    def __init__(self) -> None:
-        self._idle: list[Runtime] = []
+    @cached_property
+    def _runtime(self) -> Runtime:
+        """Made on first use, so that a cluster without scripts has no state of Lua."""
+        return Runtime()
 
     def check(self, source: bytes, *, is_library: bool = False) -> int:
         """Compiles a source. Returns the steps that this takes without a cache."""
-        runtime = self._take()
-        try:
-            return runtime.compile(source, is_library=is_library).steps
-        finally:
-            self._idle.append(runtime)
+        return self._runtime.compile(source, is_library=is_library).steps
 
     def inspect(self, source: bytes, host: Host) -> list[Registered]:
         """Loads a library. Returns its functions, in the order of their registration."""
         host.steps += self.check(source, is_library=True)
-        found: Any = self._run(b"inspect", source, None, ((), ()), host)
+        found: Any = self._runtime.run(b"inspect", source, None, ((), ()), host)
         if isinstance(found, ErrorReply):
             raise CommandError(f"Error registering functions: {found}")
         return [
@@ -46,7 +45,7 @@ class Sandbox:
         arguments: Sequence[bytes],
         host: Host,
     ) -> Reply:
-        return self._run(b"script", source, sha, (keys, arguments), host)
+        return self._runtime.run(b"script", source, sha, (keys, arguments), host)
 
     def run_function(
         self,
@@ -57,24 +56,4 @@ class Sandbox:
         host: Host,
     ) -> Reply:
         """Calls a function of a library, by the name that `inspect` has returned."""
-        return self._run(b"call", source, name, (keys, arguments), host)
-
-    def _run(
-        self,
-        task: bytes,
-        source: bytes,
-        name: bytes | None,
-        words: tuple[Sequence[bytes], Sequence[bytes]],
-        host: Host,
-    ) -> Reply:
-        runtime = self._take()
-        try:
-            return runtime.run(task, source, name, words, host)
-        finally:
-            self._idle.append(runtime)
-
-    def _take(self) -> Runtime:
-        try:
-            return self._idle.pop()
-        except IndexError:
-            return Runtime()
+        return self._runtime.run(b"call", source, name, (keys, arguments), host)
