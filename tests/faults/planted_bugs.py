@@ -240,6 +240,7 @@ COLLECTIONS = {
 SCRIPTS = {
     script_plants.script_sees_the_time_of_its_node: STATE,
     script_plants.order_follows_addresses: STATE,
+    script_plants.script_sees_the_memory_of_its_node: STATE,
     script_plants.budget_differs_between_nodes: f"{STATE}|scripts have counted",
     script_plants.script_is_not_undone: "a part of a script",
     script_plants.snapshot_lacks_scripts: STATE,

@@ -34,16 +34,24 @@ def script_sees_the_time_of_its_node(patches):
     _change_hosts(patches, use)
 
 
-def order_follows_addresses(patches):
-    """`tostring` tells real addresses, and scripts use them as keys."""
+def _use_function_of_lua(patches, function):
     load = Runtime._load
 
-    def load_with_addresses(self, name, sandbox):
+    def load_with_function(self, name, sandbox):
         if name == "running":
-            sandbox[b"globals"][b"tostring"] = self._lua.eval("tostring")
+            sandbox[b"globals"][function] = self._lua.globals()[function]
         return load(self, name, sandbox)
 
-    patches.setattr(Runtime, "_load", load_with_addresses)
+    patches.setattr(Runtime, "_load", load_with_function)
+
+
+def order_follows_addresses(patches):
+    """`tostring` tells real addresses, and scripts use them as keys."""
+    _use_function_of_lua(patches, b"tostring")
+
+
+def script_sees_the_memory_of_its_node(patches):
+    _use_function_of_lua(patches, b"collectgarbage")
 
 
 def budget_differs_between_nodes(patches):
