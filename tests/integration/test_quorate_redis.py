@@ -205,6 +205,31 @@ async def test_cancelled_call_leaves_no_reply_behind(cluster, key):
             assert sorted(replies) == list(range(2, 12))
 
 
+class Interrupting(bytes):
+    """The name of a command at which a signal arrives, such as the timeout of a job."""
+
+    def upper(self):
+        raise InterruptedError
+
+
+async def test_interrupted_transaction_is_discarded(url, make, key):
+    """The connection stayed inside MULTI: all later writes were answered QUEUED, and lost."""
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    commands = [[b"MULTI"], [b"INCR", key.encode()], [Interrupting(b"EXEC")]]
+    with pytest.raises(InterruptedError):
+        await done(client.connection.send_packed_command(commands))
+    assert await done(client.incr(key)) == 1
+
+
+async def test_disconnect_drops_transaction_and_unread_replies(url, make, key):
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    await done(client.connection.send_command("MULTI"))
+    await done(client.connection.disconnect())
+    assert await done(client.incr(key)) == 1
+
+
 FORKS = """
 import ctypes, os, sys, quorate
 url, key = sys.argv[1:]

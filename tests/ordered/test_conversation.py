@@ -182,6 +182,13 @@ def test_select_survives_its_node():
     assert driver.call("INCR n", "GET n") == [2, b"2"]
 
 
+@pytest.mark.parametrize(
+    "lines", [["MULTI", "INCR n", "RESET"], ["MULTI now"], ["MULTI", "INCR n", "DISCARD"]]
+)
+def test_no_transaction_stays_open(lines):
+    assert Driver(started()).call(*lines, "INCR n")[-1] == 1
+
+
 @pytest.mark.parametrize("lost", [b"QUORATE.BATCH", b"KEYS"])
 def test_deadline_tells_whether_a_write_may_be_executed(lost):
     cluster = started()

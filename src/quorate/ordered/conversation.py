@@ -49,7 +49,7 @@ class Conversation:
             commands: of one method, or of a pipeline.
             now: the present time, in microseconds.
             is_linked: whether the driver still has the link of the last call. It has to drop the
-                link when a call ends with any exception.
+                link and call `drop_queue` when a call ends with any exception.
 
         Raises:
             NotExecutedError: no command has changed anything, or ever will.
@@ -73,19 +73,23 @@ class Conversation:
             raise self._courier.error_for(failure) from None
         return replies
 
+    def drop_queue(self) -> None:
+        """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
+        self._queue = None
+
     def _alone(self, words: Words) -> Steps[Any]:
         name, _ = COMMANDS[words[0].upper()].permission(words)
         match name:
-            case "multi":
+            case "multi" if len(words) == 1:
                 self._queue = []
                 return b"OK"
             case "watch" if len(words) > 1:
                 return (yield from self._watch(words[1:]))
-            case "unwatch":
+            case "unwatch" if len(words) == 1:
                 self._watched = {}
                 return b"OK"
             case "reset" if len(words) == 1:
-                self._watched, self._route.settings = {}, {}
+                self._queue, self._watched, self._route.settings = None, {}, {}
                 self._route.unlink()
                 return b"RESET"
             case "select" if self._watched:
@@ -140,6 +144,8 @@ class Conversation:
             case b"DISCARD":
                 self._queue, self._watched = None, {}
                 return b"OK"
+            case b"RESET":
+                return (yield from self._alone(words))
             case b"MULTI":
                 return CommandError("MULTI calls can not be nested")
             case b"WATCH":

@@ -18,6 +18,10 @@ class AsyncConnection(OnceConnection):
         self._replies.clear()
 
     async def disconnect(self, *_: Any, **__: Any) -> None:
+        self._was_disconnected = True
+        await self._close_link()
+
+    async def _close_link(self) -> None:
         link, self._link = self._link, None
         if link is not None:
             await link.disconnect(nowait=True)
@@ -50,7 +54,7 @@ class AsyncConnection(OnceConnection):
                 case Exchange(commands):
                     await self._exchange(commands, result)
                 case Connect(address):
-                    await self.disconnect()
+                    await self._close_link()
                     await self._new_link(address).connect()
                 case Pause(duration_us):
                     await asyncio.sleep(duration_us / 1e6)

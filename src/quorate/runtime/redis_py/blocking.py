@@ -17,6 +17,10 @@ class BlockingConnection(OnceConnection):
         self._replies.clear()
 
     def disconnect(self, *_: Any, **__: Any) -> None:
+        self._was_disconnected = True
+        self._close_link()
+
+    def _close_link(self) -> None:
         link, self._link = self._link, None
         if link is not None:
             link.disconnect()
@@ -47,7 +51,7 @@ class BlockingConnection(OnceConnection):
                 case Exchange(commands):
                     self._exchange(commands, result)
                 case Connect(address):
-                    self.disconnect()
+                    self._close_link()
                     self._new_link(address).connect()
                 case Pause(duration_us):
                     time.sleep(duration_us / 1e6)

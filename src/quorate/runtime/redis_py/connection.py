@@ -53,6 +53,7 @@ class OnceConnection:
         self._options.pop("parser_class", None)
         self._link: Any = None
         self._link_pid = 0
+        self._was_disconnected = False
         self._replies: deque[Any] = deque()
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         self._cluster = cluster_of(options)
@@ -100,6 +101,11 @@ class OnceConnection:
     def _begin(self, commands: list[Words]) -> Steps[list[Any]]:
         # Not by `os.register_at_fork`: a server such as uWSGI forks without Python's hooks.
         self._cluster.enter_process(os.getpid())
+        # Not in `disconnect`, which another thread may call in the middle of a transaction.
+        if self._was_disconnected:
+            self._was_disconnected = False
+            self._replies.clear()
+            self._conversation.drop_queue()
         return self._conversation.call(commands, monotonic_us(), is_linked=self.is_connected)
 
     def _advance(self, call: Steps[list[Any]], result: StepResult | None) -> Step | None:
