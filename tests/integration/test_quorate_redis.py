@@ -302,6 +302,11 @@ async def test_bad_options_and_no_server(make):
             )
 
 
+def test_no_host_is_this_machine():
+    """Programs write `host=os.getenv("REDIS_HOST")`, and redis-py accepts None."""
+    assert cluster_of({"host": None, "port": 7400}).given == ("localhost:7400",)
+
+
 @pytest.mark.long
 async def test_tls_and_passwords(tmp_path, make):
     with LocalCluster.create(tmp_path, secure=True) as cluster:

@@ -49,7 +49,7 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
         words = commands[position]
         handling = handling_of(words)
         room -= sum(map(len, words)) + _BYTES_PER_WORD * len(words)
-        scripts += words[0] in _SCRIPTING
+        scripts += words[0].upper() in _SCRIPTING
         if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
             break
         if handling is own or not is_batch:

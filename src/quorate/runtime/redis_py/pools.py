@@ -51,10 +51,9 @@ def split_url(url: str) -> tuple[str, dict[str, Any]]:
 
 def cluster_of(options: dict[str, Any]) -> KnownCluster:
     """Returns what this process knows of the cluster with these options of a connection."""
-    port = options.get("port", 6379)
-    hosts = address_texts(options.get("host", "localhost"))
-    given = parse_servers([_with_port(host, port) for host in hosts])
-    return _known_cluster(given)
+    hosts, port = options.get("host"), options.get("port", 6379)
+    texts = address_texts("localhost" if hosts is None else hosts)
+    return _known_cluster(parse_servers([_with_port(host, port) for host in texts]))
 
 
 def _with_port(host: str, port: int) -> str:
