@@ -14,7 +14,7 @@ its outcome is known, and the write is still executed only once:
 `ClerkSettings` holds their limits and timeouts. The exceptions are what their calls can raise.
 
 `Redis` and `quorate.asyncio.Redis` give the same promise with the methods of redis-py. They need
-that package, so `import *` leaves them out.
+that package, so `import *` leaves them out. `from quorate import redis` replaces `import redis`.
 
 `ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has what
 such a machine is made of, and `quorate.raft` the algorithm alone.

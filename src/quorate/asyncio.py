@@ -1,5 +1,16 @@
-"""`Redis` takes the place of `redis.asyncio.Redis`: each call takes effect once."""
+"""Takes the place of `redis.asyncio`: each call of a `Redis` takes effect once."""
+
+from importlib import import_module
+from typing import Any
 
 from quorate.runtime.redis_py.asynchronous import Redis
+from quorate.runtime.redis_py.names import attribute_of
 
-__all__ = ["Redis"]
+__all__ = ["Redis", "StrictRedis", "from_url"]
+
+StrictRedis = Redis
+from_url = Redis.from_url
+
+
+def __getattr__(name: str) -> Any:  # noqa: ANN401 - any name of redis-py
+    return attribute_of(import_module("redis.asyncio"), name)

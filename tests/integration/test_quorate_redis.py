@@ -18,6 +18,7 @@ from tests.integration.eventually import HANG_S
 from tests.integration.lossy_proxy import losing_reply
 
 import quorate
+import quorate.redis
 from quorate.runtime.local_cluster import LocalCluster
 from quorate.runtime.redis_py.pools import cluster_of
 
@@ -263,6 +264,20 @@ def test_error_of_a_script_is_no_failure_of_the_link(url, key):
         with pytest.raises(redis.BusyLoadingError):
             client.eval("redis.call('INCR', KEYS[1]) return {err = 'LOADING it'}", 1, key)
         assert client.incr(key) == 2
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(quorate.redis, redis), (quorate.redis.asyncio, redis.asyncio)]
+)
+async def test_module_takes_the_place_of_redis_py(url, key, ours, theirs):
+    client = ours.from_url(url)
+    assert await done(client.incr(key)) == 1
+    await done(getattr(client, "aclose", client.close)())
+    assert type(client) is ours.Redis is ours.StrictRedis is not theirs.Redis
+    assert (ours.WatchError, ours.ConnectionPool) == (theirs.WatchError, theirs.ConnectionPool)
+    with pytest.raises(AttributeError, match="may execute a write twice"):
+        _ = ours.Sentinel
+    assert not hasattr(ours, "__path__")  # it would import the modules of redis-py a second time
 
 
 def test_without_redis_py():

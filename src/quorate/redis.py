@@ -1,0 +1,17 @@
+"""Takes the place of the module `redis`: each call of a `Redis` takes effect once."""
+
+from importlib import import_module
+from typing import Any
+
+from quorate import asyncio
+from quorate.runtime.redis_py.blocking import Redis
+from quorate.runtime.redis_py.names import attribute_of
+
+__all__ = ["Redis", "StrictRedis", "asyncio", "from_url"]
+
+StrictRedis = Redis
+from_url = Redis.from_url
+
+
+def __getattr__(name: str) -> Any:  # noqa: ANN401 - any name of redis-py
+    return attribute_of(import_module("redis"), name)
