@@ -3,6 +3,7 @@
 import random
 import threading
 from collections.abc import Sequence
+from typing import cast
 
 import redis
 import redis.exceptions
@@ -20,6 +21,7 @@ _MEAN_PAUSE_S = 0.02
 _TIMEOUT_S = 10
 _LIFE_S = 10**7
 """Some keys have a time to live, which does not end during the test."""
+_LEASE_MS = 200
 _HAS_CHANGED = "Watched variable changed"
 _NOT_EXECUTED = ("NOTEXECUTED", "NOTLEADER", "UNAVAILABLE")
 
@@ -28,7 +30,8 @@ class TransactingClient:
     """A client of redis-py that executes transactions, one at a time.
 
     It reads, writes and counts between `MULTI` and `EXEC`, or watches what it has read, or compares
-    a value and sets it. It never sends anything again by itself, since that would count twice.
+    a value and sets it. In between it renews a *lease*: a key of its own that soon expires. It
+    never sends anything again by itself, since that would count twice.
 
     Args:
         servers: the client addresses of the nodes.
@@ -38,11 +41,13 @@ class TransactingClient:
     Attributes:
         name: see above.
         history: what was executed, or may have been.
+        expired_leases: the values of the leases that it has seen expire.
         unexpected_errors: other errors than faults explain.
     """
 
     def __init__(self, servers: Sequence[str], name: str, rng: random.Random) -> None:
         self.history: list[Executed] = []
+        self.expired_leases: set[str] = set()
         self.unexpected_errors: list[str] = []
         self._servers = servers
         self.name = name
@@ -52,6 +57,7 @@ class TransactingClient:
         self._read: dict[str, str | None] = {}
         self._written: dict[str, str] = {}
         self._counts = False
+        self._lease: str | None = None
 
     def run(self, stopping: threading.Event) -> None:
         """Executes transactions until it is told to stop; after a failure, on another node."""
@@ -71,7 +77,9 @@ class TransactingClient:
         """Executes one transaction. Returns whether this node still answers."""
         self._rounds += 1
         self._read, self._written, self._counts = {}, {}, False
-        act = self._rng.choice((self._all_at_once, self._watch, self._compare, self._look))
+        act = self._rng.choice(
+            (self._all_at_once, self._watch, self._compare, self._look, self._renew_lease)
+        )
         try:
             act(client)
         except redis.exceptions.WatchError as error:
@@ -143,6 +151,18 @@ class TransactingClient:
         values = client.mget(_KEYS)
         self._read = dict(zip(_KEYS, values, strict=True))  # type: ignore[arg-type]
         self._note(monotonic_us())
+
+    def _renew_lease(self, client: redis.Redis) -> None:
+        """Takes a new lease if the last one has expired. No node may show an expired one again."""
+        key = f"lease: {self.name}"
+        lease = cast("str | None", client.get(key))
+        if lease in self.expired_leases:
+            self.unexpected_errors.append(f"{self.name}: the expired lease {lease} is back")
+        if self._lease is not None and self._lease != lease:
+            self.expired_leases.add(self._lease)
+        self._lease = lease
+        if lease is None:
+            client.set(key, self._rounds, nx=True, px=_LEASE_MS)
 
     def _note(self, ended: int | None, counted: dict[str, int] | None = None) -> None:
         """Adds the transaction to the history, unless nothing of it was sent."""
