@@ -18,6 +18,7 @@ from tests.integration.eventually import HANG_S
 from tests.integration.lossy_proxy import losing_reply
 
 import quorate
+import quorate.redis
 from quorate.runtime.local_cluster import LocalCluster
 from quorate.runtime.redis_py.pools import cluster_of
 
@@ -205,6 +206,31 @@ async def test_cancelled_call_leaves_no_reply_behind(cluster, key):
             assert sorted(replies) == list(range(2, 12))
 
 
+class Interrupting(bytes):
+    """The name of a command at which a signal arrives, such as the timeout of a job."""
+
+    def upper(self):
+        raise InterruptedError
+
+
+async def test_interrupted_transaction_is_discarded(url, make, key):
+    """The connection stayed inside MULTI: all later writes were answered QUEUED, and lost."""
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    commands = [[b"MULTI"], [b"INCR", key.encode()], [Interrupting(b"EXEC")]]
+    with pytest.raises(InterruptedError):
+        await done(client.connection.send_packed_command(commands))
+    assert await done(client.incr(key)) == 1
+
+
+async def test_disconnect_drops_transaction_and_unread_replies(url, make, key):
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    await done(client.connection.send_command("MULTI"))
+    await done(client.connection.disconnect())
+    assert await done(client.incr(key)) == 1
+
+
 FORKS = """
 import ctypes, os, sys, quorate
 url, key = sys.argv[1:]
@@ -238,6 +264,20 @@ def test_error_of_a_script_is_no_failure_of_the_link(url, key):
         with pytest.raises(redis.BusyLoadingError):
             client.eval("redis.call('INCR', KEYS[1]) return {err = 'LOADING it'}", 1, key)
         assert client.incr(key) == 2
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(quorate.redis, redis), (quorate.redis.asyncio, redis.asyncio)]
+)
+async def test_module_takes_the_place_of_redis_py(url, key, ours, theirs):
+    client = ours.from_url(url)
+    assert await done(client.incr(key)) == 1
+    await done(getattr(client, "aclose", client.close)())
+    assert type(client) is ours.Redis is ours.StrictRedis is not theirs.Redis
+    assert (ours.WatchError, ours.ConnectionPool) == (theirs.WatchError, theirs.ConnectionPool)
+    with pytest.raises(AttributeError, match="may execute a write twice"):
+        _ = ours.Sentinel
+    assert not hasattr(ours, "__path__")  # it would import the modules of redis-py a second time
 
 
 def test_without_redis_py():
@@ -275,6 +315,11 @@ async def test_bad_options_and_no_server(make):
             await done(
                 make(f"redis://127.0.0.1:{deaf.getsockname()[1]}?retry_timeout=0.05").incr("n")
             )
+
+
+def test_no_host_is_this_machine():
+    """Programs write `host=os.getenv("REDIS_HOST")`, and redis-py accepts None."""
+    assert cluster_of({"host": None, "port": 7400}).given == ("localhost:7400",)
 
 
 @pytest.mark.long
