@@ -86,3 +86,52 @@ def test_waiting_scripts_time_out_together(cluster):
     cluster.loses = lambda _: False
     cluster.run(5 * SECOND)
     assert ask(cluster, clients[1], *COUNT) in {1, 2}
+
+
+BY_DATA = (
+    "EVAL",
+    "for i = 1, redis.call('GET', 'work') do redis.call('ZCARD', 'z') end "
+    "return redis.call('INCR', 'n')",
+    0,
+)
+
+
+def forms(session, call, count):
+    numbers = range(1, count + 1)
+    return {
+        "pipeline": [encode(*call) * count],
+        "clients": [encode(*call)] * count,
+        "transactions": [encode("QUORATE.EXEC", 0, len(call), *call)] * count,
+        "once": [b"".join(encode("ONCE", session, seq, 0, *call) for seq in numbers)],
+    }
+
+
+@pytest.mark.parametrize("form", ["pipeline", "clients", "transactions", "once"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form):
+    """Its data made it slow. Fifty runs in one entry took 1.8 s, and caused an election."""
+    server = cluster.leader if role == "leader" else cluster.followers[0]
+    other = server.connect()
+    ask(cluster, other, "SET", "work", 0)
+    sending(server, encode(*BY_DATA) * 40)
+    cluster.run(SECOND)
+    ask(cluster, other, "MSET", "work", 999, "n", 0)
+    session, first = ask(cluster, other, "QUORATE.SESSION"), server.node.state.last_applied
+    clients = [sending(server, chunk) for chunk in forms(session, BY_DATA, 12)[form]]
+    cluster.run(SECOND)
+    replies = [reply for client in clients for reply in client.take_replies()]
+    assert replies == [[n] if form == "transactions" else n for n in range(1, 13)]
+    assert server.node.state.last_applied - first >= 4
+
+
+@pytest.mark.parametrize("form", ["pipeline", "once"])
+def test_slow_writes_on_collections_are_spread_over_entries(cluster, form):
+    other = cluster.leader.connect()
+    ask(cluster, other, "ZADD", "z", *[word for n in range(8_000) for word in (n, n)])
+    session = ask(cluster, other, "QUORATE.SESSION")
+    first = cluster.leader.node.state.last_applied
+    (chunk,) = forms(session, ("ZUNIONSTORE", "copy", 1, "z"), 12)[form]
+    client = sending(cluster.leader, chunk)
+    cluster.run(SECOND)
+    assert client.take_replies() == [8_000] * 12
+    assert cluster.leader.node.state.last_applied - first >= 4

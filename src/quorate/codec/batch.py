@@ -99,6 +99,8 @@ class Refusal(enum.IntEnum):
     """The limit on sessions is reached, and all were active within the last minute."""
     SUPERSEDED = 7
     """A session of a later incarnation of the same owner exists."""
+    POSTPONED = 8
+    """Earlier writes have done all the work that one entry may do. Send again. From level 5 on."""
 
 
 Outcome = bytes | Refusal

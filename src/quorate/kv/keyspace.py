@@ -30,6 +30,8 @@ _WAITING_VALUES = 64
 
 MAX_STEPS: Final = 2_000_000
 """The work that a command or a transaction may do on collections; see `Call.spend`."""
+ENTRY_STEPS: Final = 250_000
+"""After this much work, the other commands of an entry are postponed. It is part of level 5."""
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
 

@@ -16,6 +16,7 @@ from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.keyspace import (
     DEFAULT_MAX_VALUE_BYTES,
+    ENTRY_STEPS,
     LARGEST_VALUE_BYTES,
     Call,
     Keyspace,
@@ -45,6 +46,7 @@ class KeyValueMachine:
 
     Attributes:
         users: as of the last entry; read-only.
+        is_entry_spent: see `LeveledMachine`; read-only.
         script_notes: what scripts have left for the node.
     """
 
@@ -54,6 +56,8 @@ class KeyValueMachine:
         self.script_notes = self._keyspace.scripts.notes
         self._level = 1
         self._position = 0  # of the last command in its entry
+        self._entry_steps = 0
+        self.is_entry_spent = False
         self._queries = 0
         self._date_ms = 0
         self._call = Call(self._keyspace)
@@ -69,7 +73,8 @@ class KeyValueMachine:
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._call.index = self._keyspace.clock.index = index
-            self._position = 0
+            self._position = self._entry_steps = 0
+            self.is_entry_spent = False
             self._date_ms = date_ms
             self._keyspace.enter(date_ms)
 
@@ -168,12 +173,12 @@ class KeyValueMachine:
         if transactions.is_outdated(transaction, self._keyspace):
             return encode_reply(NULL_ARRAY)
         budget = transactions.Budget()
-        return encode_reply(
-            [
-                transactions.execute(self._begin(database), words, budget)
-                for database, words in transaction.calls
-            ]
-        )
+        replies: list[Reply] = [
+            transactions.execute(self._begin(database), words, budget)
+            for database, words in transaction.calls
+        ]
+        self._count_steps()
+        return encode_reply(replies)
 
     def _execute(self, request: Request) -> bytes:
         words = request.words
@@ -190,10 +195,19 @@ class KeyValueMachine:
             check(command, words)
         if self._keyspace.max_memory:
             self._check_memory(command)
+        call.steps = 0
         if command.level >= COLLECTIONS_LEVEL:
-            call.steps, call.max_reply_bytes = 0, LARGEST_VALUE_BYTES
-        reply = command.execute(call, words)
+            call.max_reply_bytes = LARGEST_VALUE_BYTES
+        try:
+            reply = command.execute(call, words)
+        finally:
+            self._count_steps()
         return OK_REPLY if reply is OK else encode_reply(reply)
+
+    def _count_steps(self) -> None:
+        """Adds the work of the last command or transaction to that of its entry."""
+        self._entry_steps += self._call.steps
+        self.is_entry_spent = self._entry_steps >= ENTRY_STEPS and self._level >= COLLECTIONS_LEVEL
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""

@@ -16,6 +16,7 @@ import msgspec
 from quorate.codec.batch import (
     Operation,
     OperationResult,
+    Outcome,
     Refusal,
     Submission,
     SubmissionOutcomes,
@@ -28,6 +29,7 @@ from quorate.node.results import UNKNOWN, encode_batch_result, encode_call_resul
 from quorate.replica.outcomes import Completed
 
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
+_OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
 
 
 class PendingCall:
@@ -99,7 +101,10 @@ class Calls:
             call.has_two_encodings = False
             self._submit_again(call)
             return
-        in_doubt = call.submissions > 1 and _describes_one_submission(outcome.result)
+        if _first_outcome(outcome.result) is Refusal.POSTPONED:
+            self._submit_again(call)
+            return
+        in_doubt = call.submissions > 1 and _first_outcome(outcome.result) in _OF_ONE_SUBMISSION
         if call.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
             reply = encode_batch_result(outcome.result, call.batch_errors, call.slot.protocol)
         else:
@@ -162,8 +167,5 @@ def _write_of(operation: Operation) -> tuple[int, int] | None:
     return (operation.session, operation.first_seq) if isinstance(operation, Submission) else None
 
 
-def _describes_one_submission(result: OperationResult) -> bool:
-    return isinstance(result, SubmissionOutcomes) and result.outcomes[0] in {
-        Refusal.SESSION_EXPIRED,
-        Refusal.BEYOND_WINDOW,
-    }
+def _first_outcome(result: OperationResult) -> Outcome | None:
+    return result.outcomes[0] if isinstance(result, SubmissionOutcomes) else None

@@ -269,7 +269,7 @@ class OwnSession:
                     write.replies += (self._encode_reply(outcome, write.slot.protocol),)
                 case bytes() | Refusal.STALE if is_answered:
                     pass  # STALE also follows if the write was abandoned and acknowledged
-                case Refusal.OUT_OF_ORDER:
+                case Refusal.OUT_OF_ORDER | Refusal.POSTPONED:
                     self._repeat(attempt)
                 case Refusal.BEYOND_WINDOW:
                     self._repeat(attempt)

@@ -57,6 +57,7 @@ _REFUSALS = {
         "TOOMANYSESSIONS", "all sessions are in use; try again in a minute"
     ),
     Refusal.SUPERSEDED: encode_error("NOTEXECUTED", "a later session of this owner exists"),
+    Refusal.POSTPONED: encode_error("NOTEXECUTED", "other writes have used up its entry"),
 }
 
 

@@ -3,7 +3,8 @@
 An entry is applied without a pause. So a node has only as many scripts under way as are expected to
 take the time of one long script; further ones wait in the backlogs of their connections. Quick
 scripts, slow ones, and those that have not run yet have a *lane* each, and never wait for another
-lane. What is expected follows from earlier runs (`ScriptNotes`).
+lane. What is expected follows from earlier runs (`ScriptNotes`). Where that proves wrong, the
+entry itself postpones its later commands (`ENTRY_STEPS`): heartbeats and reads go on, writes wait.
 """
 
 from collections import OrderedDict

@@ -291,7 +291,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             if reads is not None and reads.has_reads_for(operation.session):
                 before = partial(reads.answer, query=self._machine.query)
             return self._sessions.submit(
-                operation, time_ms=self._time_ms, apply=self._machine.apply, before=before
+                operation,
+                time_ms=self._time_ms,
+                apply=self._machine.apply,
+                before=before,
+                leveled=self._leveled,
             )
         return self._sessions.open_session(
             operation, index=self._last_applied, time_ms=self._time_ms

@@ -31,7 +31,7 @@ from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
 from quorate.replica.session import FrozenSessions, Session, SessionSection
 from quorate.replica.settings import SessionLimits
-from quorate.replica.state_machine import SECTION_BYTES
+from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
 FREED_PER_STEP = 100
 """How many sessions are freed at a time when the table is not needed any more."""
@@ -140,6 +140,7 @@ class SessionTable:
         time_ms: int,
         apply: Callable[[bytes], bytes],
         before: Callable[[int], None] | None = None,
+        leveled: LeveledMachine | None = None,
     ) -> SubmissionOutcomes:
         """Executes the writes of a submission, each at most once.
 
@@ -151,6 +152,7 @@ class SessionTable:
             time_ms: time of the submission's entry.
             apply: of the state machine.
             before: called with the number of each write right before it is executed.
+            leveled: the state machine, if it limits the work of an entry.
         """
         session = self._sessions.get(submission.session)
         if session is None or session.owner != submission.owner:
@@ -167,6 +169,7 @@ class SessionTable:
             apply,
             before,
             admits_oldest=self._admits_oldest,
+            leveled=leveled,
         )
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
@@ -314,6 +317,7 @@ def _execute(
     before: Callable[[int], None] | None,
     *,
     admits_oldest: bool,
+    leveled: LeveledMachine | None,
 ) -> tuple[Outcome, ...]:
     """Executes those commands that may be executed now, in order."""
     acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
@@ -336,6 +340,8 @@ def _execute(
             outcome = Refusal.OUT_OF_ORDER
         elif reply_bytes >= max_reply_bytes and not (admits_oldest and seq == acked + 1):
             outcome = Refusal.BEYOND_WINDOW
+        elif leveled is not None and leveled.is_entry_spent:
+            outcome = Refusal.POSTPONED
         else:
             if before is not None:
                 before(seq)

@@ -84,6 +84,12 @@ def limit_memory(log):
         execute_commands(log)
 
 
+def postpone(log):
+    members = " ".join(f"{number} {number}" for number in range(2_000))
+    log.execute("a large sorted set", request(f"ZADD large {members}"))
+    log.execute("more than one entry may do", *[request("ZUNIONSTORE copy 1 large")] * 20)
+
+
 if __name__ == "__main__":
     for name, (max_value_bytes, limits) in SETTINGS.items():
         machine, sessions = KeyValueMachine(max_value_bytes), SessionTable(limits)
@@ -100,4 +106,6 @@ if __name__ == "__main__":
             check_every_command(log, choices)
         limit_memory(log)
         use_sessions(log)
+        if name == "default":
+            postpone(log)
         log.save(5, name)

@@ -216,6 +216,7 @@ RARE_EVENTS = (
         "submit",
         after=_refuses(Refusal.BEYOND_WINDOW),
     ),
+    RareEvent("a write is postponed", SessionTable, "submit", after=_refuses(Refusal.POSTPONED)),
     RareEvent(
         "a write's session has expired",
         SessionTable,
