@@ -1,7 +1,7 @@
 """What collections ask of a node: a limit on memory, and turns for reads that take long."""
 
 import pytest
-from tests.node.cluster import SECOND
+from tests.node.cluster import SECOND, encode
 from tests.node.test_users import Talk, hold_back, restart
 
 from quorate.node.read_pace import STEPS_PER_TURN
@@ -93,3 +93,29 @@ def test_long_reads_take_turns(cluster):
     assert len(greedy.replies()) <= 2
     cluster.settle()
     assert cluster.leader.largest_turn < 1.1 * len(b"$1\r\nx\r\n") * STEPS_PER_TURN // 2
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["RPOPLPUSH list list"],
+        ["LMOVE list list LEFT LEFT"],
+        ["SORT list ALPHA"],
+        ["GEORADIUS places 0 0 1 km"],
+        ["MULTI", "RPOPLPUSH list list", "EXEC"],
+    ],
+    ids=" ".join,
+)
+def test_writes_that_repeat_a_long_member_wait_for_their_first_replies(cluster, lines):
+    """A node executed the whole pipeline of a client that did not read, and kept all replies."""
+    server, long = cluster.leader, "x" * 1_000_000
+    client = server.connect()
+    assert Talk(cluster, server)(f"RPUSH list {long}", f"GEOADD places 0 0 {long}") == [1, 1]
+    pipeline = b"".join(encode(*line.split()) for line in lines)
+    client.let_replies_pile_up()
+    client.send_raw(pipeline * 100)
+    cluster.run(SECOND)
+    assert client.unsent < 20 * len(long)
+    client.go_on_reading()
+    cluster.run(SECOND)
+    assert client.take().count(long.encode()) == 100

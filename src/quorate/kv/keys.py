@@ -8,6 +8,7 @@ from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.keyspace import DATABASES, Call
+from quorate.kv.list_value import List
 from quorate.kv.replies import OK, Reply, SimpleString
 from quorate.kv.scanning import DEFAULT_COUNT, limit_count, parse_cursor
 from quorate.kv.syntax import parse_integer
@@ -159,6 +160,15 @@ def replies(call: Call, *keys: bytes) -> Reply:
         else len(value or b"")
         for value in map(call.database.get, keys)
     )
+
+
+@INTERNAL.command("ELEMENT key", "readonly", "A guess at the bytes of an element that is moved.")
+def element(call: Call, key: bytes) -> Reply:
+    value = call.database.get(key)
+    if not isinstance(value, List):
+        return 0
+    first, last = value.end(is_left=True), value.end(is_left=False)
+    return max(len(first), len(last), value.content_bytes // len(value))
 
 
 @INTERNAL.command("KEYSPACE", "readonly", "The `Counts` of each database.")

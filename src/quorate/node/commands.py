@@ -25,7 +25,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.memory_limit import parse_max_memory
 from quorate.node.missing_commands import BLOCKING_COMMANDS
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
-from quorate.node.transactions import length_of_reply
+from quorate.node.transactions import MOVING_WRITES, READING_WRITES, length_of_reply
 from quorate.wire.resp_limits import RefusedRequest
 
 Arguments = list[bytes]
@@ -288,7 +288,7 @@ class Parser:
                 encoded = encode_write(command, words, database, state.user)
                 if command.is_scripting:
                     return Write(encoded, None, cost_keys([(database, words)]))
-                if is_plain and command.value_option != ALWAYS:
+                if is_plain and command.value_option != ALWAYS and not command.may_take_long:
                     return Write(encoded)
                 return Write(encoded, _length_of_returned(command, words, database))
             query = Query(command, words, database, self._max_reply_bytes, state.user)
@@ -495,6 +495,10 @@ def session_owner(state: ConnectionState, token: bytes | None = None) -> int:
 
 def _length_of_returned(command: Command, words: Arguments, database: int) -> Query | None:
     """Returns a query for the length of the value that a write answers with, if it does."""
+    if command.name in MOVING_WRITES:
+        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", words[1]], database)
+    if command.name in READING_WRITES:
+        return length_of_reply([(database, words)])
     key = command.returned_key(words)
     return None if key is None else read(b"STRLEN", key, database=database)
 

@@ -27,6 +27,10 @@ _WATCHED_BYTES = 300
 _NOT_SUPPORTED = "transactions are not supported"
 _ABORTED = "Transaction discarded because of previous errors"
 
+MOVING_WRITES = frozenset({"lmove", "rpoplpush"})
+READING_WRITES = frozenset({"georadius", "georadiusbymember", "sort"})
+"""Both answer with members of their first key. Unlike pops, they can do so again and again."""
+
 _NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WATCH"})
 """Commands that are executed even between `MULTI` and `EXEC`."""
 
@@ -239,6 +243,8 @@ def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
 
 def _answered_keys(command: Command, words: list[bytes]) -> list[bytes]:
     """Returns the keys of which a call may answer with long values or many members."""
+    if command.name in MOVING_WRITES or command.name in READING_WRITES:
+        return [words[1]]
     if command.is_write:
         key = command.returned_key(words)
         return [] if key is None else [key]
