@@ -135,3 +135,9 @@ def test_commands_on_a_list_of_millions_pay_for_what_they_look_at():
     assert server.write("SORT", "a", "BY", "nosort", "DESC", "LIMIT", 0, 1) == [b"last"]
     assert server.write("LTRIM", "a", -2, -1) == OK
     assert server.read("LRANGE", "a", 0, -1) == [b"x", b"last"]
+
+
+def test_lrem_refuses_the_count_that_has_no_opposite():
+    server = with_list("x")
+    assert server.write("LREM", "a", -(2**63), "x").text.startswith("value is out of range")
+    assert server.write("LREM", "a", 1 - 2**63, "x") == 1

@@ -14,7 +14,6 @@ from quorate.kv.lists import check_elements, list_command, read_range
 from quorate.kv.members import REPLY_STEPS
 from quorate.kv.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
 from quorate.kv.replies import Reply
-from quorate.kv.syntax import parse_integer
 
 _FIRST_BLOCK: Final = 16
 _LONGEST_BLOCK: Final = 1024
@@ -119,7 +118,7 @@ def linsert(call: Call, key: bytes, side: bytes, pivot: bytes, element: bytes) -
     "Removes an element `count` times: from the right if negative, all for 0. Answers how often.",
 )
 def lrem(call: Call, key: bytes, count: bytes, element: bytes) -> Reply:
-    signed = parse_integer(count)
+    signed = parse_signed_count(count)
     elements = call.collection(key, List)
     found = _find(call, elements, element, is_left=signed >= 0, count=abs(signed))
     if not found:
