@@ -88,12 +88,7 @@ def test_waiting_scripts_time_out_together(cluster):
     assert ask(cluster, clients[1], *COUNT) in {1, 2}
 
 
-BY_DATA = (
-    "EVAL",
-    "for i = 1, redis.call('GET', 'work') do redis.call('ZCARD', 'z') end "
-    "return redis.call('INCR', 'n')",
-    0,
-)
+BY_DATA = ("EVAL", SLOW[1].replace("999", "redis.call('GET', 'work')"), 0)
 
 
 def forms(session, call, count):
