@@ -1,5 +1,7 @@
 """Users in a cluster: a change holds for all that comes after it, also on nodes that are behind."""
 
+from types import SimpleNamespace
+
 import hiredis
 import msgspec
 import pytest
@@ -8,7 +10,9 @@ from tests.node.cluster import SECOND, Cluster, encode
 from quorate.kv.users import hash_password
 from quorate.node.failed_logins import FREE_FAILURES
 from quorate.node.guard import FREE_REFUSALS, REFUSALS_PER_S
+from quorate.node.holds import MAX_WAITING_STRANGERS
 from quorate.node.limits import NodeLimits
+from quorate.runtime.clients import STRANGER_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels
 
 
@@ -425,3 +429,48 @@ def test_the_log_shows_whole_rules_and_errors_show_no_hash(secure, admin):
     admin.client.send("ACL", "SETUSER", "b", b"on #" + hash_password(b"pw"))
     secure.settle()
     assert b"'on #...'" in admin.client.take()
+
+
+# ---------------------------------------------------------------------- input without a login
+
+
+@pytest.mark.parametrize("filler", [b"\n", b"*0\r\n"])
+def test_input_without_a_request_counts_as_a_refusal(secure, filler):
+    """Empty lines have no reply, so one stranger could keep a node parsing them for ever."""
+    stranger, admin = Talk(secure, secure.leader), Talk(secure, secure.leader, "secret")
+    for talk in (stranger, admin):
+        talk.client.send_raw(*[filler] * (FREE_REFUSALS + REFUSALS_PER_S + 1))
+    assert (stranger("PING", wait=0), admin("PING", wait=0)) == ([], [b"PONG"])
+    assert stranger() == ["NOAUTH"]
+
+
+def test_little_is_parsed_before_the_login(secure):
+    """A node parsed 2,000 short lines for each new connection, which took 10 ms and 190 KiB."""
+    clients = Clients(secure.leader.node.gateway, on_data=lambda: None, on_event=lambda: None)
+    data = b"AUTH wrong\n" + b"a\n" * STRANGER_SLICE_BYTES
+    clients.read_buffer()[: len(data)] = data
+    clients.data(clients.connected(SimpleNamespace(pause_reading=lambda: None)), len(data))
+    assert clients.has_unprocessed_data
+
+
+def test_only_some_strangers_wait_after_their_errors(secure, admin):
+    """Each turn looks at all paused connections: 900 strangers added 8 ms to every command."""
+    Talk(secure, secure.leader)(*["PING"] * 2 * REFUSALS_PER_S, wait=0)
+    strangers = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_STRANGERS + 4)]
+    for stranger in strangers:
+        stranger.send(*["PING"] * 2 * FREE_REFUSALS)
+    assert admin("PING", wait=0) == [b"PONG"]
+    ended = [stranger for stranger in strangers if stranger.client.is_closed]
+    assert [stranger.replies() for stranger in ended] == [["NOAUTH"] * (FREE_REFUSALS + 1)] * 5
+    assert Talk(secure, secure.leader, "secret")("PING") == [b"PONG"]
+    secure.run(3 * SECOND)
+    late = Talk(secure, secure.leader)
+    assert len(late(*["PING"] * 2 * REFUSALS_PER_S, wait=3 * SECOND)) == 2 * REFUSALS_PER_S
+
+
+def test_only_some_logins_wait_after_wrong_passwords(secure):
+    Talk(secure, secure.leader)(*["AUTH old"] * 2 * FREE_FAILURES, wait=SECOND)
+    outdated = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_STRANGERS + 1)]
+    replies = [each("AUTH old", wait=0) for each in outdated]
+    assert replies == [[]] * MAX_WAITING_STRANGERS + [["TRYAGAIN"]]
+    assert Talk(secure, secure.leader)("AUTH secret", wait=0) == [b"OK"]

@@ -187,6 +187,11 @@ class Gateway:
             return False
         return not any(connection.unread for connection in self._connections.values())
 
+    def is_stranger(self, connection_id: int) -> bool:
+        """Whether a client has yet to log in."""
+        connection = self._connections.get(connection_id)
+        return connection is not None and self._commands.logins.is_stranger(connection.state)
+
     def is_congested(self, connection_id: int) -> bool:
         """Whether no more should be read from this client for now."""
         connection = self._connections.get(connection_id)
@@ -221,6 +226,8 @@ class Gateway:
         self._statistics.commands += len(requests)
         connection.unread.extend(requests)
         self._dispatcher.read_requests(connection, now)
+        if not requests and not connection.hold and self.is_stranger(connection_id):
+            self._guard.count_refusal(connection, now)  # such as empty lines without end
         if connection.has_output or connection.closing:
             self._active[connection_id] = connection
         return self._is_congested(connection)

@@ -157,13 +157,13 @@ class Guard:
         if connection.state.transactions.queue is not None:
             return True  # it is only queued
         guess, clearance = credentials_of(words), connection.clearance
-        needs_users = self._logins.is_stranger(connection.state)
+        needs_users = is_stranger = self._logins.is_stranger(connection.state)
         if guess is not None:
             since = now if clearance.login_since is None else clearance.login_since
             earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
             clearance.login_since = since
-            if now < earliest <= since + MAX_LOGIN_WAIT_US:
-                self._holds.hold(connection, earliest)
+            may_wait = now < earliest <= since + MAX_LOGIN_WAIT_US
+            if may_wait and self._holds.delay(connection, earliest, is_stranger=is_stranger):
                 return False
             needs_users = earliest <= now
             clearance.due_login = connection.request_number if needs_users else 0
@@ -243,16 +243,18 @@ class Guard:
         return denial
 
     def count_refusal(self, connection: Connection, now: int) -> None:
-        """Holds a connection if it and others have caused too many errors."""
+        """Holds or ends a connection if it and others have caused too many errors."""
         connection.clearance.refusals += 1
         if connection.clearance.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
             return
         cost_us = _SECOND_US // REFUSALS_PER_S
         is_stranger = self._logins.is_stranger(connection.state)
         paid_at = max(self._paid_at[is_stranger], now - _SECOND_US) + cost_us
-        self._paid_at[is_stranger] = paid_at
-        if paid_at > now:
-            self._holds.hold(connection, paid_at)
+        if paid_at <= now or self._holds.delay(connection, paid_at, is_stranger=is_stranger):
+            self._paid_at[is_stranger] = paid_at
+        else:
+            connection.unread.clear()
+            connection.closing = True
 
 
 def _executes_user_commands(command: Command, state: ConnectionState) -> bool:

@@ -7,6 +7,8 @@ from quorate.kv.replies import Reply
 from quorate.node.connection import Connection
 from quorate.replica.replica import Replica
 
+MAX_WAITING_STRANGERS = 100
+"""Of clients without a login that wait as a penalty. Each one adds to the time of every turn."""
 _SPARE_DEADLINES = 1_000
 """Deadlines of released connections are removed when there are this many more than others."""
 
@@ -29,16 +31,25 @@ class Holds:
         self._held: dict[int, Connection] = {}  # by number
         self._deadlines: list[tuple[int, int]] = []  # a heap, with the numbers
         self._last_number = 0
+        self._strangers: set[int] = set()  # the numbers of those in `delay`
 
-    def hold(self, connection: Connection, until: int) -> None:
-        """Holds a connection until a time."""
+    def delay(self, connection: Connection, until: int, *, is_stranger: bool) -> bool:
+        """Holds a connection until a time; returns False if too many strangers wait already."""
+        if is_stranger and len(self._strangers) >= MAX_WAITING_STRANGERS:
+            return False
+        self._hold(connection, until)
+        if is_stranger:
+            self._strangers.add(connection.hold)
+        return True
+
+    def _hold(self, connection: Connection, until: int) -> None:
         connection.hold = self._last_number = self._last_number + 1
         self._held[connection.hold] = connection
         heapq.heappush(self._deadlines, (until, connection.hold))
 
     def hold_for_users(self, connection: Connection, until: int) -> None:
         """Holds a connection until this node has applied all that is committed now, or a time."""
-        self.hold(connection, until)
+        self._hold(connection, until)
         self._replica.read(-connection.hold, None)
         self.has_new_reads = True
 
@@ -69,6 +80,7 @@ class Holds:
         if self._held.pop(connection.hold, None) is None:
             return
         self._replica.cancel_read(-connection.hold)
+        self._strangers.discard(connection.hold)
         connection.hold = 0
         if not self._held or len(self._deadlines) > 2 * len(self._held) + _SPARE_DEADLINES:
             self._deadlines = sorted([each for each in self._deadlines if each[1] in self._held])

@@ -24,6 +24,8 @@ SLICE_BYTES: Final = 4 * 1024
 Data left over from earlier turns is taken in one slice per client in turn. The rest of a long value
 is one slice, since it is only copied.
 """
+STRANGER_SLICE_BYTES: Final = 64
+"""The slice of a client that has yet to log in. It counts as at least one refusal."""
 REPLY_TIME_US = 20_000
 """How long one turn sends large replies. The rest waits for the next turn."""
 LONG_REPLY_BYTES: Final = 4 * 1024
@@ -110,6 +112,7 @@ class Clients:
         self._is_leaving = False
         self._unfinished: set[int] = set()  # connections that are to end
         self._delayed: dict[int, _Delayed] = {}
+        self._strangers: set[int] = set()  # may have logged in since
 
     # ------------------------------------------------------------------ from their sockets
 
@@ -122,6 +125,8 @@ class Clients:
         """
         connection = self._gateway.open_connection(addresses, monotonic_us())
         self._clients[connection] = client
+        if self._gateway.is_stranger(connection):
+            self._strangers.add(connection)
         if self._is_leaving:
             self._unfinished.add(connection)
         self._on_event()
@@ -139,7 +144,7 @@ class Clients:
         if not self._data_until_us:
             self._data_until_us = now + DATA_TIME_US
         assert connection not in self._untaken, "nothing is read from a client that is paused"
-        if size <= SLICE_BYTES and now < self._data_until_us:
+        if size <= SLICE_BYTES and now < self._data_until_us and connection not in self._strangers:
             data = self._read_buffer[:size].tobytes()
             if self._gateway.client_data(connection, data, now):
                 self._pause(connection)
@@ -178,6 +183,7 @@ class Clients:
         self._slow_readers.pop(connection, None)
         self._paused.pop(connection, None)
         self._delayed.pop(connection, None)
+        self._strangers.discard(connection)
         self._drop_untaken(connection)
 
     # ------------------------------------------------------------------ the driver's turn
@@ -373,7 +379,10 @@ class Clients:
 
     def _take_slice(self, connection: int, data: memoryview, now: int) -> tuple[memoryview, bool]:
         """Takes in one slice; returns the rest, and whether the rest has to wait."""
-        size = max(SLICE_BYTES, self._gateway.missing_bytes(connection))
+        if connection in self._strangers and not self._gateway.is_stranger(connection):
+            self._strangers.remove(connection)
+        least = STRANGER_SLICE_BYTES if connection in self._strangers else SLICE_BYTES
+        size = max(least, self._gateway.missing_bytes(connection))
         is_congested = self._gateway.client_data(connection, data[:size].tobytes(), now)
         return data[size:], is_congested
 
