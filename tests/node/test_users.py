@@ -97,6 +97,10 @@ def test_a_node_without_the_option_has_the_password_too(secure):
     assert Talk(secure, node)("PING", wait=SECOND) == ["NOAUTH"]
 
 
+def test_requirepass_does_not_pretend_to_remove_the_password(admin):
+    assert admin("CONFIG SET requirepass ", "CONFIG SET requirepass new") == ["ERR", "ERR"]
+
+
 def test_default_cannot_be_opened_while_nodes_have_a_password(admin):
     assert admin("ACL SETUSER default nopass") == ["ERR"]
 

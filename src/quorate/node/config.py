@@ -68,14 +68,21 @@ def config(words: Arguments, limits: NodeLimits, level: int, max_memory: int) ->
             raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try CONFIG HELP.")
 
 
+def check_requirepass(words: Arguments, *, is_open: bool) -> None:
+    """Refuses a `CONFIG SET` by which Redis would set or remove the password of `default`."""
+    if words[1].upper() == b"SET":
+        for name, value in zip(words[2::2], words[3::2], strict=False):
+            if name.lower() == b"requirepass" and (value or not is_open):
+                rules = "resetpass >PASSWORD" if value else "nopass"
+                raise CommandError(f"change the password with ACL SETUSER default {rules}")
+
+
 def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     """Refuses a change."""
     shown = printable(name)
     present = settings.get(shown.lower())
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
-    if shown.lower() == "requirepass" and value:
-        raise CommandError("set a password with ACL SETUSER default resetpass >PASSWORD")
     if printable(value).lower() != present:
         advice = _ADVICE.get(shown.lower(), "what can be chosen is an option of `quorate serve`")
         raise CommandError(

@@ -12,6 +12,7 @@ from quorate.kv.replies import OK, Reply, SimpleString
 from quorate.node.acl_command import acl
 from quorate.node.client_command import ClientCommand, Clients
 from quorate.node.commands import Arguments, Parser
+from quorate.node.config import check_requirepass
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ConnectionState
 from quorate.node.descriptions import describe_commands
@@ -110,6 +111,8 @@ class LocalCommands:
             date_ms = self._level.date_ms(now)
             reply = acl(arguments, connection.state, self.logins, parser, now=now, date_ms=date_ms)
         elif command.group == "server" and command.name != "swapdb":
+            if command.name == "config":
+                check_requirepass(arguments, is_open=self.logins.known.users.is_open)
             look = partial(self._look, len(clients))
             reply = self._server.execute(command.name, arguments, look, now, level=level)
         elif command.group == "quorate":
