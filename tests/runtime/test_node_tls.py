@@ -1,5 +1,7 @@
 """The files of a node, and sessions that are made from them."""
 
+import base64
+import re
 import shutil
 import ssl
 
@@ -47,6 +49,23 @@ def test_unusable_files(tmp_path, spoil, message):
     authority = Authority.create(tmp_path)
     spoil(authority, authority.issue_node("c", 1, ["h"]))
     with pytest.raises(CertificateError, match=message):
+        load(tmp_path)
+
+
+@pytest.mark.parametrize("tag", [b"\x00", b"\x03", b"\x0c\x01"])
+@pytest.mark.parametrize("name", ["ca.crl", "ca.crt", "node-1.crt"])
+def test_a_damaged_name_inside_of_a_file(tmp_path, name, tag):
+    """`cryptography` parses a name when it is first used. That error ended a running node."""
+    authority = Authority.create(tmp_path)
+    authority.issue_node("c", 1, ["h"])
+    authority.issue("client")
+    authority.revoke("client")
+    first, *lines, last = (tmp_path / name).read_bytes().splitlines(keepends=True)
+    common_name = b"\x06\x03\x55\x04\x03"
+    whole = base64.b64decode(b"".join(lines))
+    damaged = re.sub(common_name + b"." * len(tag), common_name + tag, whole, flags=re.DOTALL)
+    (tmp_path / name).write_bytes(first + base64.encodebytes(damaged) + last)
+    with pytest.raises(CertificateError, match=name):
         load(tmp_path)
 
 

@@ -15,6 +15,9 @@ from quorate.runtime.tls_session import TlsSession, describe_distrust, describe_
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 from quorate.wire.peer_certificate import Certificate, Serial
 
+_DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
+"""What `cryptography` raises for a damaged file. It parses a name only when that is used."""
+
 
 class TlsContexts(NamedTuple):
     """All that follows from one reading of the files.
@@ -47,11 +50,8 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
     statuses = [*_certificates(files.cert, first="node"), *_certificates(files.ca)]
     revoked: set[Serial] = set()
     if files.crl is not None:
-        for revocations in _revocation_lists(files.crl):
-            issuer = frozenset(str(part.value) for part in revocations.issuer)
-            revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
-            if expires := revocations.next_update_utc:
-                statuses.append(_status("revocations", revocations.issuer, files.crl, expires))
+        revoked, of_lists = _revocations(files.crl)
+        statuses += of_lists
     from_clients, from_peers = _context(files, is_server=True), _context(files, is_server=True)
     to_peers, as_client = _context(files, is_server=False), _context(files, is_server=False)
     to_peers.check_hostname = False
@@ -118,21 +118,27 @@ def _certificates(path: Path, *, first: str = "authority") -> Iterator[Certifica
         for place, held in enumerate(x509.load_pem_x509_certificates(content)):
             kind = "authority" if place else first
             yield _status(kind, held.subject, path, held.not_valid_after_utc)
-    except (ValueError, x509.InvalidVersion) as error:
+    except _DAMAGE as error:
         raise CertificateError(f"{path} has to hold certificates in PEM format") from error
 
 
-def _revocation_lists(path: Path) -> list[x509.CertificateRevocationList]:
+def _revocations(path: Path) -> tuple[set[Serial], list[CertificateStatus]]:
+    """Returns the revoked certificates, and when the lists in this file expire."""
     content = _read(path)
+    problem = f"{path} has to hold lists of revocations (version 2) in PEM format, and nothing else"
+    if b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there
+        raise CertificateError(problem)
+    revoked: set[Serial] = set()
+    statuses = []
     try:
-        lists = parse_revocation_lists(content)
-    except (ValueError, x509.InvalidVersion):
-        lists = []
-    if not lists or b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there
-        raise CertificateError(
-            f"{path} has to hold lists of revocations (version 2) in PEM format, and nothing else"
-        )
-    return lists
+        for revocations in parse_revocation_lists(content):
+            issuer = frozenset(str(part.value) for part in revocations.issuer)
+            revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
+            if expires := revocations.next_update_utc:
+                statuses.append(_status("revocations", revocations.issuer, path, expires))
+    except _DAMAGE as error:
+        raise CertificateError(problem) from error
+    return revoked, statuses
 
 
 def _status(kind: str, name: x509.Name, path: Path, expires: datetime) -> CertificateStatus:
