@@ -10,7 +10,14 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
-from tests.fuzz import command_targets, disk_targets, node_targets, user_targets, wire_targets
+from tests.fuzz import (
+    command_targets,
+    disk_targets,
+    node_targets,
+    tls_targets,
+    user_targets,
+    wire_targets,
+)
 from tests.fuzz.wire_targets import MINE, THEIRS
 from tests.node.cluster import Cluster
 
@@ -110,4 +117,8 @@ TARGETS = {
     "logins": Target(user_targets.logins, user_targets.LOGINS),
     "user_changes": Target(user_targets.user_changes),
     "users_file": Target(user_targets.users_file),
+    "key_rights": Target(user_targets.key_rights),
+    "tls_connection": Target(tls_targets.tls_connection),
+    "tls_files": Target(tls_targets.tls_files),
+    "certificate_names": Target(tls_targets.certificate_names, tls_targets.NAMES),
 }

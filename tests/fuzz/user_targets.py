@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 import msgspec
 from tests.fuzz.choices import Choices
+from tests.fuzz.drawn_calls import draw_call, first_calls
 from tests.fuzz.node_targets import check_is_served
 from tests.fuzz.wire_targets import pieces_of
+from tests.kv.server import Server
 from tests.node.cluster import SECOND, Cluster
 
 from quorate.codec import crc32c
 from quorate.codec.errors import DecodeError
+from quorate.kv.access import READ_ALL, WRITE
+from quorate.kv.catalogue import COMMANDS
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.replies import ErrorReply
 from quorate.kv.requests import Request, Transaction, decode_reply, encode_request
@@ -31,6 +37,10 @@ LOGINS = (
     b"AUTH app pw\r\nQUORATE.SESSION\r\nONCE 9 1 1 DEL hidden\r\nQUORATE.EXEC 0 2 GET hidden\r\n",
     b"AUTH app pw\r\nCOPY hidden app:k\r\nGET app:k\r\nACL SETUSER app ~*\r\n",
 )
+_OF_ALL_KEYS = {"dbsize", "flushall", "flushdb", "keys", "randomkey", "scan", "swapdb"}
+_WITH_KEYS = [
+    each for each in COMMANDS.values() if each.name not in _OF_ALL_KEYS and not each.is_scripting
+]
 _PASSWORD = b"no fuzzer finds this by its hash"
 _HIDDEN = b"a value that only the administrator may read"
 
@@ -99,6 +109,40 @@ def _some_write(choices: Choices) -> msgspec.Struct:
             Transaction(user, [], [(0, words)]),
         )
     )
+
+
+@cache
+def _keys_of_each_type() -> tuple[Server, list[bytes], list[bytes]]:
+    """Returns a server, its keys, and its snapshot."""
+    server = Server()
+    for words in first_calls():
+        if words[1].endswith((b":2", b":32")):
+            server.write(*words)
+    return server, server.read("KEYS", "*"), [*server.machine.snapshot()]
+
+
+def key_rights(data: bytes) -> None:
+    """A call changes only keys for which it needs the right to write, and reads no unnamed key."""
+    choices, (first, keys, sections) = Choices(data), _keys_of_each_type()
+    command = choices.pick(_WITH_KEYS)
+    words = draw_call(choices, command, first.now_ms)
+    used = command.used_keys(words)
+    server, twin = first.restored(sections), first.restored(sections)
+    unnamed = set(keys).difference(key for key, _ in used)
+    reads_all = any(rights == READ_ALL for _, rights in used)
+    server.write("DEL", "none")  # so that both draw the same random numbers
+    twin.write("DEL", "none", *(() if reads_all else unnamed))
+    reply, of_twin = (each.transact(words) for each in (server, twin))
+    assert reply == of_twin, words
+    written = {key for key, rights in used if rights & WRITE}
+    for key in {*keys, *server.read("KEYS", "*")} - written:
+        assert _content(server, key) == _content(first, key), words
+
+
+def _content(server: Server, key: bytes) -> list[object]:
+    """Returns deadline and value of a key. The reads of other types give errors."""
+    reads = ("PEXPIRETIME", "GET", "LRANGE 0 -1", "HGETALL", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES")
+    return [server.read(name, key, *rest) for name, *rest in map(str.split, reads)]
 
 
 def users_file(data: bytes) -> None:
