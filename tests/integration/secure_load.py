@@ -1,4 +1,4 @@
-"""A load of Clerks, AsyncClerks and redis-py with a password, and with TLS or without.
+"""A load of Clerks, AsyncClerks, `quorate.Redis` and redis-py with a password, and maybe TLS.
 
 As a program, with the arguments SERVERS and maybe CA, it runs until its input ends. It answers each
 line when all clients have made further calls.
@@ -14,13 +14,14 @@ from redis.retry import Retry
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.load import Ledger, Workers
 
-from quorate import AsyncClerk, Clerk
+from quorate import AsyncClerk, Clerk, Redis
 from quorate.clerk.addresses import parse_address
 
 PASSWORD = "confidential-password"
 KEY = "confidential-key"
 VALUE = b"confidential-value"
 _LONG_VALUE = VALUE * 20_000  # without TLS, such a reply goes past the transport
+_APPEND = "return redis.call('APPEND', KEYS[1], ARGV[1])"
 _PAUSE_S = 0.02
 
 
@@ -37,7 +38,7 @@ class SecureLoad(Workers):
         self._options = {"username": "default", "password": PASSWORD, "ca": ca}
         self._key = f"{KEY}-{bool(ca)}"
         self._ledger = Ledger()
-        kinds = [self._run_clerk, self._run_async_clerk, self._run_redis_py] * 2
+        kinds = [self._run_clerk, self._run_async_clerk, self._run_redis, self._run_redis_py] * 2
         self._calls = [0] * len(kinds)
         super().__init__(kinds)
 
@@ -70,6 +71,17 @@ class SecureLoad(Workers):
                     await clerk.append(self._key, element, timeout=HANG_S)
 
         asyncio.run(run())
+
+    def _run_redis(self, client):
+        """Sends transactions with a script, a list and a hash, and checks each reply."""
+        ca, key = self._options["ca"], f"{self._key}-{client}"
+        options = {"username": "default", "password": PASSWORD, "ssl": bool(ca), "ssl_ca_certs": ca}
+        with Redis(",".join(self._servers), retry_timeout=HANG_S, **options) as store:
+            for count, element in enumerate(self._elements(client), 1):
+                calls = store.pipeline().eval(_APPEND, 1, self._key, element)
+                calls.rpush(f"{key}-list", VALUE).hincrby(f"{key}-hash", KEY)
+                assert calls.execute()[1:] == [count, count]
+                assert store.llen(f"{key}-list") == count
 
     def _run_redis_py(self, client):
         """Connects to the next node for each call. A node may be down, or lose its leader."""

@@ -189,6 +189,20 @@ def test_wrong_login(cluster, line, password, status, advice):
 
 
 @pytest.mark.long
+def test_a_node_without_a_majority_answers_its_administrator(tmp_path):
+    with serving(tmp_path, secure=True) as cluster:
+        Authority(cluster.tls_dir).renew("node-1", days=29)
+        cluster.kill(*cluster.running)
+        cluster.start_node(1)
+        eventually(lambda: any(asyncio.run(cluster.statuses())), "the node answers")
+        assert b"(in 28 d)" in run(cluster, "status").stdout
+        explained = run(cluster, "explain").stdout
+        assert b"no leader" in explained
+        assert b"node-1.crt of node 1 is valid until" in explained
+        assert b"without a leader" in run(cluster, "status", PASSWORD="wrong").stderr
+
+
+@pytest.mark.long
 def test_new_node_knows_only_the_default_user(cluster, tmp_path):
     """The command waited for a minute, and advised to start the node that was running."""
     set_user(cluster, "operator on >secret +@quorate")
