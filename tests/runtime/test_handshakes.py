@@ -100,3 +100,27 @@ async def test_silence_in_the_handshake_is_no_unchecked_login(authority):
     with socket.create_server((HERE, 0)) as silent, pytest.raises(NoAnswerError) as raised:
         await ask(f"{HERE}:{silent.getsockname()[1]}", b"PING", timeout_s=0.1, access=access)
     assert not isinstance(raised.value, UncheckedLoginError)
+
+
+class Caller(asyncio.Transport):
+    """A silent connection from any address: the loopback interface has only one of IPv6."""
+
+    def __init__(self, host):
+        super().__init__({"peername": (host, 1, 0, 0)})
+        self.is_aborted = False
+
+    def abort(self):
+        self.is_aborted = True
+
+
+async def test_a_flood_from_one_ipv6_network_evicts_only_its_own_connections():
+    """A machine that took a new address for each connection evicted those of all others."""
+    handshakes = Handshakes(
+        None, Greeter, plain_refusal=b"no", limit=LIMIT, log=ConnectionLog("client")
+    )
+    other, *flood = map(Caller, ["fd00:1::1", *(f"fd00:2::{n}" for n in range(2 * LIMIT))])
+    with contextlib.closing(handshakes):
+        for caller in (other, *flood):
+            handshakes.new_protocol().connection_made(caller)
+        assert flood[0].is_aborted
+        assert not other.is_aborted

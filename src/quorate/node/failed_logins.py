@@ -74,9 +74,12 @@ def _fingerprint(guess: tuple[bytes, bytes]) -> bytes:
 
 
 def _host(address: str) -> str:
-    """Returns the host; with IPv6 its network, in which a machine can choose any address."""
-    host = address.rpartition(":")[0]
-    if not host.startswith("["):
+    return origin_of(address.rpartition(":")[0].strip("[]"))
+
+
+def origin_of(host: str) -> str:
+    """Returns an IP address; with IPv6 its network, in which a machine can choose any address."""
+    if ":" not in host:
         return host
-    parsed = ipaddress.IPv6Address(host[1:-1])
+    parsed = ipaddress.IPv6Address(host)
     return str(parsed.ipv4_mapped or parsed.packed[:8].hex())

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, cast
 
+from quorate.node.failed_logins import origin_of
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.process_setup import report_failure
@@ -68,8 +69,8 @@ class Handshakes:
         self.buffer = memoryview(bytearray(RECORD_BYTES))
         self._limit = limit
         self._is_closed = False
-        self._pending = _ByHost()
-        self._waiting = _ByHost()  # those with input
+        self._pending = _ByOrigin()
+        self._waiting = _ByOrigin()  # those with input
         self._credit_us = float(MAX_CREDIT_US)
         self._credited_at = monotonic_us()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
@@ -133,8 +134,8 @@ def _compute(batch: list["_Handshake"]) -> int:
     return (time.thread_time_ns() - began_ns) // 1000
 
 
-class _ByHost:
-    """A queue of connections for each host."""
+class _ByOrigin:
+    """A queue of connections for each address, or network of IPv6."""
 
     def __init__(self) -> None:
         self._queues: dict[str, dict[_Handshake, None]] = {}
@@ -144,24 +145,24 @@ class _ByHost:
         return self._count
 
     def add(self, handshake: "_Handshake") -> None:
-        self._queues.setdefault(handshake.host, {})[handshake] = None
+        self._queues.setdefault(handshake.origin, {})[handshake] = None
         self._count += 1
 
     def discard(self, handshake: "_Handshake") -> None:
-        queue = self._queues.get(handshake.host, {})
+        queue = self._queues.get(handshake.origin, {})
         if handshake in queue:
             self._count -= 1
             del queue[handshake]
             if not queue:
-                del self._queues[handshake.host]
+                del self._queues[handshake.origin]
 
     def oldest_of_busiest(self) -> "_Handshake":
         longest = max(self._queues.values(), key=len)
         return next(iter(longest))
 
     def take_in_turn(self) -> "_Handshake":
-        host = next(iter(self._queues))
-        queue = self._queues[host] = self._queues.pop(host)  # behind the other hosts
+        origin = next(iter(self._queues))
+        queue = self._queues[origin] = self._queues.pop(origin)  # behind the others
         handshake = next(iter(queue))
         self.discard(handshake)
         return handshake
@@ -171,7 +172,8 @@ class _Handshake(asyncio.BufferedProtocol):
     """One pending connection. Nothing more is read while its input waits for a step."""
 
     def __init__(self, owner: Handshakes) -> None:
-        self.host = ""
+        self.origin = ""
+        self._host = ""
         self._port = 0
         self._owner = owner
         self._transport: asyncio.Transport
@@ -186,11 +188,12 @@ class _Handshake(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
-        self.host, self._port = (transport.get_extra_info("peername") or ("", 0))[:2]
+        self._host, self._port = (transport.get_extra_info("peername") or ("", 0))[:2]
+        self.origin = origin_of(self._host)
         self._timer = asyncio.get_running_loop().call_later(
             TLS_TIMEOUT_S, self.expire, f"no TLS handshake within {TLS_TIMEOUT_S:g} s"
         )
-        if self.host:
+        if self._host:
             self._owner.add(self)
         else:  # it was reset before it was accepted
             self.abort()
@@ -289,4 +292,4 @@ class _Handshake(asyncio.BufferedProtocol):
         self._owner.remove(self)
 
     def _log(self, text: str) -> None:
-        self._owner.refusals.warn((self.host, self._port), text, asyncio.get_running_loop().time())
+        self._owner.refusals.warn((self._host, self._port), text, asyncio.get_running_loop().time())
