@@ -253,6 +253,7 @@ UPGRADE = {
     level_plants.times_to_live_start_anew_at_elections: "after its time",
     level_plants.time_stands_still_in_elections: "ms behind",
     transaction_plants.watch_misses_a_change: NOT_SERIALIZABLE,
+    transaction_plants.half_a_transaction_after_a_crash: f"{STATE}|{NOT_SERIALIZABLE}",
     transaction_plants.half_a_transaction_after_an_election: NOT_SERIALIZABLE,
 }
 

@@ -3,6 +3,7 @@
 from quorate.kv import transactions
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.requests import Transaction
+from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 
 
@@ -18,6 +19,39 @@ def watch_misses_a_change(patches):
     patches.setattr(transactions, "is_outdated", is_outdated)
 
 
+def _without_last_set(transaction):
+    calls = [*transaction.calls]
+    sets = [number for number, (_, words) in enumerate(calls) if words[0] == b"SET"]
+    if not sets:
+        return None
+    calls[sets[-1]] = (0, [b"GET", b"none"])
+    return Transaction(transaction.user, transaction.watched, calls)
+
+
+def half_a_transaction_after_a_crash(patches):
+    """The transactions that a node finds in its log at a start set only some of their keys."""
+    start, execute = Replica.__init__, KeyValueMachine._execute_transaction
+    found_until = {}
+
+    def start_replica(self, raft, new_state, *rest, **options):
+        last_index = raft.last_index
+
+        def new_marked_state():
+            state = new_state()
+            found_until[state.machine] = last_index
+            return state
+
+        start(self, raft, new_marked_state, *rest, **options)
+
+    def execute_half(self, transaction):
+        half = _without_last_set(transaction)
+        is_found = self._call.index <= found_until.get(self, 0)
+        return execute(self, half if half and is_found else transaction)
+
+    patches.setattr(Replica, "__init__", start_replica)
+    patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
+
+
 def half_a_transaction_after_an_election(patches):
     """The first transaction that a new leader commits sets only some of its keys."""
     apply, execute = ReplicatedState.apply, KeyValueMachine._execute_transaction
@@ -29,12 +63,8 @@ def half_a_transaction_after_an_election(patches):
         return apply(self, entry, reads)
 
     def execute_half(self, transaction):
-        calls = transaction.calls
-        sets = [number for number, (_, words) in enumerate(calls) if words[0] == b"SET"]
-        if sets and halved.pop(self, False):
-            calls = [*calls]
-            calls[sets[-1]] = (0, [b"GET", b"none"])
-        return execute(self, Transaction(transaction.user, transaction.watched, calls))
+        half = _without_last_set(transaction)
+        return execute(self, half if half and halved.pop(self, False) else transaction)
 
     patches.setattr(ReplicatedState, "apply", apply_entry)
     patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
