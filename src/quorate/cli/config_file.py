@@ -29,6 +29,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     peer: str | None = None
     listen_client: _Texts = None
     listen_peer: _Texts = None
+    listen_http: _Texts = None
     members: _Texts = None
     join: _Texts = None
     insecure: bool | None = None
@@ -100,7 +101,7 @@ def use_config_file(
     """Makes the file's values the defaults of the options; a callback for an eager option."""
     if path is not None:
         values = msgspec.to_builtins(load_config_file(path))
-        for key in ("members", "join", "listen_client", "listen_peer"):
+        for key in ("members", "join", "listen_client", "listen_peer", "listen_http"):
             if isinstance(values[key], str):
                 values[key] = [values[key]]
         ctx.default_map = {key: value for key, value in values.items() if value is not None}

@@ -86,6 +86,14 @@ _STOP_MARGIN_S = 6.0
     help="The address to listen on for other nodes, if it differs from --peer. May be repeated.",
 )
 @click.option(
+    "--listen-http",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_LISTEN_HTTP",
+    help="The address to listen on for browsers, health checks and Prometheus. May be repeated. "
+    "Without it, the node serves no HTTP.",
+)
+@click.option(
     "--member",
     "members",
     metavar="ID=PEERHOST:PORT,CLIENTHOST:PORT",

@@ -50,6 +50,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     peer: str | None
     listen_client: tuple[str, ...]
     listen_peer: tuple[str, ...]
+    listen_http: tuple[str, ...]
     members: tuple[str, ...]
     initialize: str | None
     join: tuple[str, ...]
@@ -101,10 +102,13 @@ def server_config(options: ServeOptions) -> ServerConfig:
         check_own_address(peer, "--peer")
     listen_client = tuple(_read_addresses(options.listen_client, "--listen-client"))
     listen_peer = tuple(_read_addresses(options.listen_peer, "--listen-peer"))
+    listen_http = tuple(_read_addresses(options.listen_http, "--listen-http"))
     _check_listens_apart(listen_client or (client,), listen_peer or (peer,))
     tls, password = _tls_settings(options), _admin_password(options)
-    public = _public_address("client", client, listen_client) or _public_address(
-        "peer", peer, listen_peer
+    public = (
+        _public_address("client", client, listen_client)
+        or _public_address("peer", peer, listen_peer)
+        or (_public_address("http", "", listen_http) if listen_http else "")
     )
     exposure = _check_exposure(public, tls, password, is_allowed=options.insecure)
     return ServerConfig(
@@ -114,6 +118,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
         peer_address=peer,
         listen_client=listen_client,
         listen_peer=listen_peer,
+        listen_http=listen_http,
         members=members,
         initialize=options.initialize,
         join=join,

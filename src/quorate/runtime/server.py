@@ -76,6 +76,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         peer_address: where other servers connect to it, `HOST:PORT`.
         listen_client: where it listens for clients, each `HOST:PORT`; `client_address` if empty.
         listen_peer: where it listens for other servers; `peer_address` if empty.
+        listen_http: where it listens for HTTP; nowhere if empty.
         members: all members of a new cluster, this one included. If the data directory exists, its
             log names the members, and these only add addresses at which they may be.
         initialize: the id of a new cluster, of which this node is made a member if it has no data.
@@ -92,6 +93,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     peer_address: str
     listen_client: tuple[str, ...] = ()
     listen_peer: tuple[str, ...] = ()
+    listen_http: tuple[str, ...] = ()
     members: tuple[Member, ...] = ()
     initialize: str | None = None
     join: tuple[str, ...] = ()
