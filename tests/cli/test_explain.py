@@ -4,8 +4,8 @@ import msgspec
 import pytest
 from tests.cli import fake_servers
 
-from quorate.cli.explain import explanation
 from quorate.node.status import LinkStatus
+from quorate.runtime.explanation import explanation
 
 
 def member(node, *, votes=True, silent_ms=None, is_in_touch=None, data_id=""):

@@ -4,9 +4,10 @@ import io
 
 import pytest
 
-from quorate.cli.formatting import format_bytes, format_duration, format_share
+from quorate.cli.formatting import format_bytes, format_share
 from quorate.cli.status import NodeReport, advice_on_level, describe_builds, print_tables
 from quorate.node.status import SnapshotProgress
+from quorate.runtime.durations import format_duration
 
 REPORTS = [
     NodeReport(

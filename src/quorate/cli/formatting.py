@@ -1,4 +1,4 @@
-"""Sizes, durations and tables as commands print them."""
+"""Sizes and tables as commands print them."""
 
 from collections.abc import Mapping, Sequence
 from typing import IO
@@ -26,18 +26,6 @@ def format_share(done: int, size: int) -> str:
     if not done:
         return f"0 of {whole}"
     return f"{part.removesuffix(f' {unit}')} of {whole}"
-
-
-def format_duration(milliseconds: int) -> str:
-    """Formats a duration, such as `90 s` or `3.5 h`."""
-    seconds = milliseconds / 1000
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    if seconds < 120 * 60:
-        return f"{seconds / 60:.0f} min"
-    if seconds < 48 * 3600:
-        return f"{seconds / 3600:.1f} h"
-    return f"{seconds / 86_400:.1f} d"
 
 
 def print_plain_table(headings: Row, rows: Sequence[Row], file: IO[str]) -> None:

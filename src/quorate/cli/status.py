@@ -10,11 +10,9 @@ import msgspec
 
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure
-from quorate.cli.expiry import format_expiry
 from quorate.cli.formatting import (
     Row,
     format_bytes,
-    format_duration,
     format_share,
     print_plain_table,
     print_rich_table,
@@ -24,6 +22,8 @@ from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_i
 from quorate.node.status import CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
+from quorate.runtime.durations import format_duration
+from quorate.runtime.expiry import format_expiry
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
