@@ -15,7 +15,7 @@ from quorate.cli.up_watch import watch
 from quorate.replica.settings import NEVER
 from quorate.runtime.background_output import write_output_in_background
 from quorate.runtime.cluster_file import ClusterFile, LocalClusterError, data_dir_of, locked
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.runtime.local_cluster import HTTP_PORT_DISTANCE, LocalCluster
 from quorate.runtime.local_members import LocalNode, LocalNodes, find_nodes
 from quorate.runtime.local_ports import becomes_free
 from quorate.runtime.process_setup import handle_signals
@@ -41,7 +41,8 @@ _RELEASE_TIMEOUT_S = 3.0
     "--base-port",
     type=WholeNumber(1, 65_535 - PEER_PORT_DISTANCE - _MAX_NODES),
     help="The client port of node 1; the next nodes use the next ports. Each node's port for other "
-    f"nodes is {PEER_PORT_DISTANCE} higher.  [default: {DEFAULT_BASE_PORT}]",
+    f"nodes is {PEER_PORT_DISTANCE} higher, and that of its page {HTTP_PORT_DISTANCE} if it is free."
+    f"  [default: {DEFAULT_BASE_PORT}]",
 )
 @click.option(
     "--nodes",
@@ -82,6 +83,7 @@ def up(
             cluster = LocalCluster(
                 directory, file, nodes=found.members, serve_options=serve_options
             )
+            cluster.add_http_ports()
             asyncio.run(_run(cluster, found))
     except LocalClusterError as error:
         raise CommandFailure(str(error)) from error
@@ -188,6 +190,8 @@ async def _run(cluster: LocalCluster, found: LocalNodes) -> None:
                 f"node {waiting}: not started, it is not a member yet: start it with its `quorate "
                 "serve` command, then run `quorate member add`"
             )
+        pages = [f"http://{cluster.http_addresses[node]}" for node in cluster.running]
+        click.echo(f"page: {' or '.join(pages)}")
         await watch(cluster, stop)
         click.echo("stopping")
     click.echo("stopped")

@@ -152,7 +152,9 @@ class ClientProtocol(asyncio.BufferedProtocol):
         # So that the transport reports all that it holds: the node counts it for all its clients.
         self._transport.set_write_buffer_limits(high=0)
         sides = [transport.get_extra_info(side) for side in ("peername", "sockname")]
-        self._connection = self._clients.connected(self, (_shown(sides[0]), _shown(sides[1])))
+        self._connection = self._clients.connected(
+            self, (shown_address(sides[0]), shown_address(sides[1]))
+        )
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
         """Starts with a connection from which `runtime.handshakes` has read this data."""
@@ -297,7 +299,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._transport.resume_reading()
 
 
-def _shown(address: tuple[Any, ...] | None) -> str:
+def shown_address(address: tuple[Any, ...] | None) -> str:
     """Returns an address of a socket as `HOST:PORT`. One of IPv6 has four parts."""
     if not address:
         return ""

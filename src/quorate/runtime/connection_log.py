@@ -11,7 +11,7 @@ log = logging.getLogger("quorate")
 
 
 class ConnectionLog:
-    """Logs what is wrong with connections of one kind, `peer` or `client`, without repetitions."""
+    """Logs what is wrong with connections of one kind, such as `peer`, without repetitions."""
 
     def __init__(self, kind: str) -> None:
         self._kind = kind

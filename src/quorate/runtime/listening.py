@@ -120,7 +120,7 @@ async def listen(addresses: Sequence[str], *, kind: str) -> Listeners:
     Args:
         addresses: `HOST:PORT`; a host may be a name. `0.0.0.0` stands for all IPv4 addresses of
             the machine, `[::]` for those of both families.
-        kind: `client` or `peer`, for errors.
+        kind: `client`, `peer` or `http`, for errors.
 
     Raises:
         CannotListenError: one of them cannot be used.

@@ -20,6 +20,7 @@ from typing import NamedTuple, Self
 
 import msgspec
 
+from quorate.clerk.addresses import parse_address
 from quorate.clerk.errors import UnavailableError
 from quorate.compilation import COMPILE_VARIABLE
 from quorate.node.status import NodeStatus
@@ -34,12 +35,16 @@ from quorate.runtime.cluster_file import (
     node_directory,
 )
 from quorate.runtime.local_members import LocalNode
-from quorate.runtime.local_ports import LOOPBACK, free_ports
+from quorate.runtime.local_ports import LOOPBACK, free_ports, reserve
 from quorate.runtime.system_errors import explained
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
 # -P: modules in the working directory are not imported.
 QUORATE = (sys.executable, "-P", "-m", "quorate.cli")
+HTTP_PORT_DISTANCE = 2000
+"""A node's usual HTTP port is this much higher than its client port."""
+_LAST_SAFE_PORT = 32_767
+"""An outgoing connection could take a higher port before the node listens on it."""
 _STOP_TIMEOUT_S = 10.0
 _STATUS_TIMEOUT_S = 0.5
 _READ_TIMEOUT_S = 0.5
@@ -77,6 +82,7 @@ class LocalCluster:
         members: all members, running or not.
         tls_dir: the folder of a secure cluster, as `quorate cert cluster` makes it.
         access: that of the administrator.
+        http_addresses: where the nodes serve HTTP; none before `add_http_ports`.
     """
 
     def __init__(
@@ -98,6 +104,7 @@ class LocalCluster:
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
         self.tls_dir = directory / "tls"
         self.access = ANONYMOUS
+        self.http_addresses: dict[NodeId, str] = {}
         if secure:
             self._secure()
 
@@ -148,6 +155,16 @@ class LocalCluster:
     def data_dir(self, node: NodeId) -> Path:
         """Returns a node's data directory."""
         return self._data_dirs.get(node) or data_dir_of(self.directory, node)
+
+    def add_http_ports(self) -> None:
+        """Has each node serve HTTP from its next start: on its usual port, or else on a free one."""
+        own = {parse_address(a).port for m in self.members for a in (m.client, m.peer)}
+        for member in self.members:
+            port = parse_address(member.client).port + HTTP_PORT_DISTANCE
+            is_reserved = port <= _LAST_SAFE_PORT and reserve(port)
+            while not is_reserved or port in own:
+                (port,), is_reserved = free_ports(1), True
+            self.http_addresses[member.id] = f"{LOOPBACK}:{port}"
 
     # ------------------------------------------------------------------ processes
 
@@ -305,6 +322,8 @@ class LocalCluster:
                 command += ["--join", member.client]
         if not self._file.initialized and not self._has_identity(node):
             command += ["--initialize", self.cluster_id]
+        if node in self.http_addresses:
+            command += ["--listen-http", self.http_addresses[node]]
         return command + list(self._serve_options)
 
     def _has_identity(self, node: NodeId) -> bool:

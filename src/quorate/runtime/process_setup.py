@@ -34,6 +34,10 @@ OTHER_FILES = (
 """Open files besides those of clients, in the largest cluster."""
 MAX_TLS_HANDSHAKES = 1024
 """Connections to one port that have not finished their TLS handshake."""
+MAX_HTTP_CONNECTIONS = 64
+"""Open connections to the HTTP port. As many more may be in their TLS handshake."""
+FILES_PER_HTTP_CONNECTION = 3
+"""Its socket, that of a pending handshake, and a backup's snapshot or a node that is added."""
 
 _ALLOCATOR_OPTIONS = {
     -1: 256 * 1024 * 1024,  # M_TRIM_THRESHOLD: how much free memory at the end is kept
@@ -82,7 +86,16 @@ def handshake_limit() -> int:
     )
 
 
-def fit_open_files(settings: NodeSettings, *, tls_ports: int = 0) -> NodeSettings:
+def http_connection_limit() -> int:
+    """Returns how many connections the HTTP port may have: a sixteenth of the files at most."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    is_unlimited = hard == resource.RLIM_INFINITY
+    return MAX_HTTP_CONNECTIONS if is_unlimited else min(MAX_HTTP_CONNECTIONS, hard // 16)
+
+
+def fit_open_files(
+    settings: NodeSettings, *, tls_ports: int = 0, has_http: bool = False
+) -> NodeSettings:
     """Raises this process's limit on open files, or else lowers the limit on clients.
 
     Otherwise clients could take the last file descriptor, which the log needs for its next segment
@@ -90,13 +103,14 @@ def fit_open_files(settings: NodeSettings, *, tls_ports: int = 0) -> NodeSetting
     rest is enough for the peers of a small cluster.
     """
     limits = settings.limits
-    wanted = limits.max_connections + OTHER_FILES + tls_ports * MAX_TLS_HANDSHAKES
+    http_files = FILES_PER_HTTP_CONNECTION * http_connection_limit() if has_http else 0
+    wanted = limits.max_connections + OTHER_FILES + http_files + tls_ports * MAX_TLS_HANDSHAKES
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return settings
     allowed = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
     resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
-    free = allowed - tls_ports * handshake_limit()
+    free = allowed - http_files - tls_ports * handshake_limit()
     connections = max(free - OTHER_FILES, free // 2)
     if connections >= limits.max_connections:
         return settings

@@ -54,6 +54,9 @@ from quorate.runtime.process_setup import (
 )
 from quorate.runtime.snapshot_worker import SnapshotWorker
 from quorate.runtime.tls_settings import TlsSettings
+from quorate.runtime.web.port import serving_http
+from quorate.runtime.web.site import Site
+from quorate.runtime.web.visit import RunningNode
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
@@ -151,10 +154,23 @@ def run_server(config: ServerConfig, surroundings: ServerEnvironment) -> None:
 
 
 async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
-    loop = asyncio.get_running_loop()
     stop = _Stop()
     tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
     handle_signals(stop.request, log.info, None if tls is None else tls.reload)
+    site = Site(tls, (config.client_address, config.peer_address, *config.listen_http))
+    # First, so that a node which waits for its cluster answers health checks.
+    async with serving_http(config.listen_http, site.answer, tls):
+        await _open_and_run(config, surroundings, tls, site, stop)
+
+
+async def _open_and_run(
+    config: ServerConfig,
+    surroundings: ServerEnvironment,
+    tls: NodeTls | None,
+    site: Site,
+    stop: _Stop,
+) -> None:
+    loop = asyncio.get_running_loop()
     await _check_is_new(config, tls, surroundings)
     with (
         contextlib.closing(
@@ -176,7 +192,16 @@ async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     ):
         connect_address = partial(surroundings.connect_address, config.node)
         await _run(
-            config, tls, connect_address, store, log_writer, snapshot_worker, clients, peers, stop
+            config,
+            tls,
+            connect_address,
+            store,
+            log_writer,
+            snapshot_worker,
+            clients,
+            peers,
+            site,
+            stop,
         )
 
 
@@ -189,6 +214,7 @@ async def _run(
     snapshot_worker: SnapshotWorker,
     clients: Listeners,
     peers: Listeners,
+    site: Site,
     stop: _Stop,
 ) -> None:
     loop = asyncio.get_running_loop()
@@ -212,7 +238,9 @@ async def _run(
         durable=durable,
         rng=rng,
         now=monotonic_us(),
-        settings=fit_open_files(config.settings, tls_ports=0 if tls is None else 2),
+        settings=fit_open_files(
+            config.settings, tls_ports=0 if tls is None else 2, has_http=bool(config.listen_http)
+        ),
         raft_state_bytes=store.raft_state_bytes,
         info=info,
         users=store.users,
@@ -243,7 +271,10 @@ async def _run(
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
         reuse_memory_of_large_values()
-    with _maintaining_tls(config, tls, node, links):
+    with (
+        _maintaining_tls(config, tls, node, links),
+        site.serving(RunningNode(node, driver.clients, store)),
+    ):
         async with _accepting_clients(clients, tls, driver):
             await peers.accept(links.incoming_protocol)
             _log_start(info, identity.node)

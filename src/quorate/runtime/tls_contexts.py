@@ -24,6 +24,7 @@ class TlsContexts(NamedTuple):
 
     Attributes:
         from_clients: accepts clients.
+        from_browsers: accepts clients of the HTTP port, also without a certificate.
         from_peers: accepts other nodes.
         to_peers: connects to other nodes. It checks no name: see `wire.peer_certificate`.
         as_client: connects to the client ports of other nodes.
@@ -33,6 +34,7 @@ class TlsContexts(NamedTuple):
     """
 
     from_clients: ssl.SSLContext
+    from_browsers: ssl.SSLContext
     from_peers: ssl.SSLContext
     to_peers: ssl.SSLContext
     as_client: ssl.SSLContext
@@ -57,9 +59,18 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
     to_peers.check_hostname = False
     if not authenticates_clients:
         from_clients.verify_mode = ssl.CERT_NONE
+    from_browsers = _context(files, is_server=True)
+    from_browsers.verify_mode = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
     own = _meet_itself(TlsSession(to_peers), TlsSession(from_peers), files)
     return TlsContexts(
-        from_clients, from_peers, to_peers, as_client, own, frozenset(revoked), tuple(statuses)
+        from_clients,
+        from_browsers,
+        from_peers,
+        to_peers,
+        as_client,
+        own,
+        frozenset(revoked),
+        tuple(statuses),
     )
 
 

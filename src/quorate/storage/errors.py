@@ -91,7 +91,7 @@ class OutdatedDataError(StorageError):
             f"what node {node} has acknowledged since, so it must not take part in the cluster. "
             f"Start node {node} on its latest data directory; if that is lost, start it on an "
             "empty one with `quorate serve --join`, and let it in again with `quorate member "
-            "rejoin`"
+            "rejoin`. If the cluster is lost, `quorate recover` makes a new one from this directory"
         )
 
 

@@ -51,8 +51,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         peer_data_ids: the latest known `data_id` of each peer, among the members that the cluster
             was started with.
         foundation: how the cluster was made from the data of another one, if it was.
-        is_outdated: whether other nodes have reported that this is not the latest directory of its
-            node. No node may run on it then.
+        is_outdated: whether this is a backup, or other nodes have reported that it is not the
+            latest directory of its node. No node may run on it then.
     """
 
     cluster_id: str
@@ -95,9 +95,13 @@ def has_identity(disk: Disk) -> bool:
 
 def save_identity(disk: Disk, identity: Identity) -> None:
     """Replaces the identity of the directory, durably."""
+    replace_file(disk, FILE_NAME, encode_identity(identity))
+
+
+def encode_identity(identity: Identity) -> bytes:
+    """Returns the content of an identity file."""
     value = _encoder.encode(identity)
-    data = _encoder.encode(_Envelope(_checksum(value), msgspec.Raw(value)))
-    replace_file(disk, FILE_NAME, data)
+    return _encoder.encode(_Envelope(_checksum(value), msgspec.Raw(value)))
 
 
 def load_identity(disk: Disk) -> Identity:

@@ -26,6 +26,7 @@ from quorate.storage.errors import (
     CorruptionError,
     DiskFailedError,
     DiskFullError,
+    StorageError,
     UnsupportedFormatError,
 )
 from quorate.storage.snapshot_file import (
@@ -306,6 +307,18 @@ class Snapshots:
         sections = _read_and_close(self._disk.open(name), self._disk.location(name))
         next(sections)
         return sections
+
+    def open_newest(self) -> tuple[StoredSnapshot, str, File]:
+        """Returns the newest snapshot, its file's name, and the file. Works in any thread."""
+        while True:
+            stored = self.newest
+            assert stored is not None, "there is no snapshot"
+            name = _final_name(stored.metadata)
+            try:
+                return stored, name, self._disk.open(name)
+            except StorageError:
+                if self.newest is stored:  # else a newer one has just replaced it
+                    raise
 
     def close(self) -> None:
         """Closes the files."""

@@ -33,7 +33,7 @@ class Store:
         identity: of the directory; its `boot` includes this start.
         snapshots: the snapshots.
         warnings: what an operator should know about the state in which the data were found.
-        users: those that the node knew before this start, if it has saved any.
+        users: those that the node has saved last, if any.
     """
 
     def __init__(
@@ -174,6 +174,7 @@ class Store:
     def remember_users(self, users: Users) -> None:
         """Stores the users for the next start."""
         save_users(self._disk, users)
+        self.users = users
 
     def mark_outdated(self) -> NoReturn:
         """Marks the directory as outdated, so that no node starts on it again.

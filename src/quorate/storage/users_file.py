@@ -18,8 +18,13 @@ _CHECKSUM_BYTES = 4
 
 def save_users(disk: Disk, users: Users) -> None:
     """Replaces the copy, durably."""
+    replace_file(disk, FILE_NAME, encode_users(users))
+
+
+def encode_users(users: Users) -> bytes:
+    """Returns the content of the file."""
     data = msgspec.msgpack.encode(users)
-    replace_file(disk, FILE_NAME, crc32c.value(data).to_bytes(_CHECKSUM_BYTES) + data)
+    return crc32c.value(data).to_bytes(_CHECKSUM_BYTES) + data
 
 
 def load_users(disk: Disk) -> Users | None:

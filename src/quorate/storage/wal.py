@@ -14,7 +14,7 @@ from quorate.codec.large import encode_record_parts, has_large_entry
 from quorate.codec.log import SegmentHeader, StartRecord, WriteRecord, encode_record
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart
-from quorate.storage.disk import Disk, File
+from quorate.storage.disk import SECTOR_SIZE, Disk, File
 from quorate.storage.errors import DiskFullError, IdentityError, StorageError
 from quorate.storage.frames import encode_frame
 from quorate.storage.recovery import LogContents, RecoveredLog, recover_log
@@ -33,6 +33,13 @@ from quorate.storage.segments import (
 )
 
 _BEGINNING = LogStart(index=0, term=0)
+_FIRST_HEADER = SegmentHeader(FORMAT_VERSION, 0, None, _BEGINNING, _BEGINNING.index)
+
+
+def empty_segment() -> bytes:
+    """Returns the content of the first segment of an empty log, with little room behind it."""
+    frame = encode_frame(encode_record(_FIRST_HEADER), sequence=1, offset=0)
+    return frame.ljust(SECTOR_SIZE, b"\0")
 
 
 class WriteAheadLog:
@@ -70,9 +77,8 @@ class WriteAheadLog:
                 )
             disk.sync_directory()
             return
-        header = SegmentHeader(FORMAT_VERSION, 0, None, _BEGINNING, _BEGINNING.index)
         file = preallocate(disk, FRESH, segment_size)
-        begin_segment(disk, FRESH, file, number=1, header=header, sequence=1).close()
+        begin_segment(disk, FRESH, file, number=1, header=_FIRST_HEADER, sequence=1).close()
 
     @classmethod
     def open(

@@ -1,0 +1,1 @@
+"""A node's HTTP port: health checks, metrics, and the page."""

@@ -1,0 +1,37 @@
+// Calls the node. The login is kept only in memory, so it ends with the page.
+
+import { utf8 } from "./bytes.js";
+
+const POLL_TIMEOUT_MS = 15_000;
+let authorization = null;
+
+export function setLogin(login) {
+  authorization = login && `Basic ${btoa(utf8(`${login.user}:${login.password}`))}`;
+}
+
+export const hasLogin = () => authorization !== null;
+
+/** Returns the response, or throws an error with the node's text and the status of HTTP. */
+export async function call(name, parameters = {}, signal = null) {
+  const headers = { "Content-Type": "application/json" };
+  if (authorization) headers.Authorization = authorization;
+  const request = { method: "POST", headers, body: JSON.stringify(parameters), signal };
+  const response = await fetch(`api/${name}`, request).catch(() => {
+    throw new Error("This node does not answer.");
+  });
+  if (response.ok) return response;
+  throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
+}
+
+/** As `call`, for what the node answers at once. */
+export const look = (name, parameters) => call(name, parameters, AbortSignal.timeout(POLL_TIMEOUT_MS));
+
+export const read = async (name, parameters) => (await look(name, parameters)).json();
+
+/** Repeats `work` while the page is visible, until `signal` is aborted. */
+export async function repeat(periodMs, signal, work) {
+  while (!signal.aborted) {
+    if (!document.hidden) await work();
+    await new Promise((resolve) => setTimeout(resolve, periodMs));
+  }
+}

@@ -1,0 +1,28 @@
+// Keys and values are bytes, and travel in Base64. They are shown and typed as UTF-8, with \xNN for
+// every byte that is no visible character, and \\ for a backslash.
+
+const UTF8 = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -[\]-~]/g;
+const INVISIBLE = /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\ufffd]/u;
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** Returns the text for Base64. With `keepsLines`, line breaks and tabs stay as they are. */
+export function toText(base64, keepsLines = false) {
+  return atob(base64).replace(UTF8, (found) => {
+    if (found === "\\") return "\\\\";
+    if (keepsLines && "\n\t".includes(found)) return found;
+    const bytes = [...found].map((byte) => byte.charCodeAt(0));
+    const character = decoder.decode(Uint8Array.from(bytes));
+    if (!INVISIBLE.test(character)) return character;
+    return bytes.map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("");
+  });
+}
+
+/** Returns a text in UTF-8, with one character for each byte. */
+export const utf8 = (text) =>
+  Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+
+/** Returns Base64 for a text that may have escapes. */
+export const fromText = (text) =>
+  btoa(utf8(text).replace(/\\\\|\\x([0-9a-f]{2})/gi, (_, hex) =>
+    hex ? String.fromCharCode(parseInt(hex, 16)) : "\\",
+  ));

@@ -1,0 +1,97 @@
+// Finds keys by prefix and by a text in their names. The address of the page holds the search.
+
+import { read } from "./api.js";
+import { fromText, toText } from "./bytes.js";
+import { h, show } from "./dom.js";
+import { counted } from "./format.js";
+import { showValue } from "./value.js";
+
+const DATABASES = 16;
+const MAX_SHOWN_NAMES = 5000;
+const compare = new Intl.Collator("en", { numeric: true }).compare;
+
+const link = (query) => `#keys?${new URLSearchParams(query)}`;
+
+function searchForm({ database, prefix, contains }) {
+  function onsubmit(event) {
+    event.preventDefault();
+    location.hash = link(new FormData(event.target));
+  }
+  const field = (label, name, value) =>
+    h("label", label, h("input", { name, value, autocapitalize: "off", autocomplete: "off", spellcheck: "false" }));
+  const options = Array.from({ length: DATABASES }, (_, each) =>
+    h("option", { selected: String(each) === database }, String(each)));
+  return h(
+    "form.search",
+    { role: "search", onsubmit },
+    field("Begins with", "prefix", prefix),
+    field("Then contains", "contains", contains),
+    h("label", "Database", h("select", { name: "database" }, options)),
+    h("button.primary", "Search"),
+  );
+}
+
+function breadcrumbs({ database, prefix }) {
+  const parts = prefix.match(/[^:]*:|[^:]+$/g) ?? [];
+  const crumb = (text, length) => h("a", { href: link({ database, prefix: parts.slice(0, length).join("") }) }, text);
+  return h("p.data", crumb("all keys", 0), parts.map((part, position) => [" › ", crumb(part, position + 1)]));
+}
+
+export function keys({ root, query, attempt, onQuery }) {
+  const search = { database: query.get("database") ?? "0", prefix: query.get("prefix") ?? "", contains: query.get("contains") ?? "" };
+  const database = Number(search.database);
+  const [list, value] = [h("section.card.stack"), h("div.stack.value")];
+  const [names, groups] = [new Set(), new Map()];
+  let [cursor, chosen, isLoading] = ["0", null, false];
+
+  function draw() {
+    const isComplete = cursor === "0";
+    const hasRoom = names.size + groups.size < MAX_SHOWN_NAMES;
+    const total = [...groups.values()].reduce((sum, count) => sum + count, names.size);
+    const group = (prefix) => h("a.group", { href: link({ ...search, prefix }) }, h("span.data", prefix),
+      h("span.soft", `${isComplete ? "" : "at least "}${counted(groups.get(prefix), "key")}`));
+    const name = (key) => h("a", { href: link({ ...search, key }), "aria-current": String(key === chosen) },
+      h("span.data", key || "(the empty key)"));
+    const links = [...[...groups.keys()].sort(compare).map(group), ...[...names].sort(compare).map(name)];
+    show(
+      list,
+      breadcrumbs(search),
+      h("ul.names", links.map((each) => h("li", each))),
+      h("div.row.spread",
+        h("p.soft", { role: "status" }, counted(total, "key"), !isComplete && " so far", !hasRoom && ": narrow the search"),
+        !isComplete && hasRoom && h("button", { onclick: load }, "Search further")),
+    );
+  }
+
+  async function load() {
+    if (isLoading) return;
+    isLoading = true;
+    await attempt(async () => {
+      const found = await read("keys", { database, cursor, prefix: fromText(search.prefix), contains: fromText(search.contains) });
+      cursor = found.cursor;
+      for (const key of found.keys) names.add(toText(key));
+      for (const [prefix, count] of found.groups) groups.set(toText(prefix), (groups.get(toText(prefix)) ?? 0) + count);
+      draw();
+    });
+    isLoading = false;
+  }
+
+  function choose(key) {
+    chosen = key;
+    const card = h("section.card.stack", h("p.soft", key === null ? "Choose a key to see its value." : "Loading …"));
+    value.replaceChildren(card);
+    value.classList.toggle("unused", key === null);
+    if (key !== null) showValue(card, database, key).then(() => card.firstChild.scrollIntoView({ block: "nearest" }));
+  }
+
+  onQuery((next) => {
+    const isSameSearch = Object.entries(search).every(([name, text]) => next.get(name) === text);
+    if (!isSameSearch || !next.has("key")) return false;
+    choose(next.get("key"));
+    draw();
+    return true;
+  });
+  root.append(h("h1", "Keys"), searchForm(search), h("div.browser", list, value));
+  choose(query.get("key"));
+  load();
+}

@@ -1,0 +1,27 @@
+// Parts that several sections use.
+
+import { h } from "./dom.js";
+
+export const badge = (tone, text) => h(`span.badge.${tone}`, text);
+
+export const title = (heading, explanation, ...buttons) =>
+  h("div.row.spread", h("div", h("h1", heading), h("p.soft", explanation)), h("div.row", buttons));
+
+export const facts = (values) =>
+  h("dl.facts", Object.entries(values).map(([name, value]) => h("div", h("dt", name), h("dd", value))));
+
+/** A heading that begins with # is that of numbers, which are set to the right. */
+export function table(headings, rows) {
+  const names = headings.map((heading) => heading.replace(/^#/, ""));
+  const kind = (column) => (headings[column].startsWith("#") ? ".number" : "");
+  const cell = (content, column) => h(`td${kind(column)}`, { "data-heading": names[column] }, content);
+  return h(
+    headings.length > 3 ? "table.wide" : "table",
+    h("thead", h("tr", names.map((name, column) => h(`th${kind(column)}`, { scope: "col" }, name)))),
+    h("tbody", rows.map((row) => h("tr", row.map(cell)))),
+  );
+}
+
+/** Shows what stands between backticks in a sentence of the node as code. */
+export const sentence = (text) =>
+  text.split("`").map((part, position) => (position % 2 ? h("code", part) : part));

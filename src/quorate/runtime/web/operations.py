@@ -1,0 +1,165 @@
+"""The calls by which the page changes the leader and the members, and takes snapshots.
+
+The leader answers an order when it is in its log, where it may still be lost. So an order is
+repeated until this node sees its effect.
+"""
+
+import asyncio
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Annotated
+
+import msgspec
+
+from quorate.clerk.addresses import check_advertised_address, clean_address
+from quorate.clerk.errors import access_error_of
+from quorate.kv.replies import ErrorReply
+from quorate.node.status import NodeStatus
+from quorate.raft.configuration import MAX_NODE_ID
+from quorate.runtime.ask import NoAnswerError, read_status
+from quorate.runtime.web.messages import HttpError, HttpResponse, text_response
+from quorate.runtime.web.node_client import Words, checked
+from quorate.runtime.web.visit import Visit
+
+ORDER_TIMEOUT_S = 30.0
+NEW_NODE_TIMEOUT_S = 5.0
+"""How long a node that is to be added has to tell its status."""
+SNAPSHOT_TIMEOUT_S = 600.0
+_POLL_S = 0.1
+_TEMPORARY_CODES = {"NOTLEADER", "TRYAGAIN"}
+_START_EMPTY = "start it with `--join` and an empty data directory"
+
+
+class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
+    node: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODE_ID)]
+
+
+class _New(msgspec.Struct, forbid_unknown_fields=True):
+    address: Annotated[str, msgspec.Meta(max_length=256)]
+    learner: bool = False
+
+
+async def transfer(visit: Visit) -> HttpResponse:
+    """Makes a voter the leader."""
+    node = visit.arguments(_Chosen).node
+    await _check_may_order(visit, "TRANSFER")
+    await _order(visit, ("TRANSFER", node), lambda status: status.leader == node)
+    return text_response(f"node {node} leads")
+
+
+async def remove(visit: Visit) -> HttpResponse:
+    """Removes another member."""
+    node = visit.arguments(_Chosen).node
+    await _check_may_order(visit, "REMOVE")
+    if node == visit.store.identity.node:
+        text = f"node {node} could not confirm its own removal: use the page of another node"
+        raise HttpError(HTTPStatus.CONFLICT, text)
+
+    def is_gone(status: NodeStatus) -> bool:
+        return all(member.id != node for member in status.members)
+
+    if is_gone(visit.node.status()):
+        raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
+    await _order(visit, ("REMOVE", node), is_gone)
+    return text_response(f"node {node} is no longer a member: stop it if it is running")
+
+
+async def add(visit: Visit) -> HttpResponse:
+    """Adds the node at a client address, and does not wait until it has caught up."""
+    wanted = visit.arguments(_New)
+    await _check_may_order(visit, "ADD")
+    new = await _new_node(visit, wanted.address)
+    words = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
+    await _order(
+        visit,
+        (*words, "LEARNER") if wanted.learner else words,
+        lambda status: any(member.data_id == new.data_id for member in status.members),
+    )
+    role = "a learner" if wanted.learner else "a member, and votes as soon as it has caught up"
+    return text_response(f"node {new.id} is {role}")
+
+
+async def snapshot(visit: Visit) -> HttpResponse:
+    """Has this node take a snapshot."""
+    status = await take_snapshot(visit)
+    return text_response(f"node {status.id} has a snapshot up to index {status.snapshot_index}")
+
+
+async def take_snapshot(visit: Visit) -> NodeStatus:
+    """Waits until a durable snapshot has everything that the node has applied now."""
+    goal = visit.node.status().last_applied
+    await visit.client.call("QUORATE.SNAPSHOT")
+    for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
+        await asyncio.sleep(_POLL_S)
+        status = visit.node.status()
+        if status.snapshot_index >= goal:
+            return status
+        if status.snapshot_has_failed and status.snapshot_taking is None:
+            text = "the node has no room on its disk for a snapshot: free some space"
+            raise HttpError(HTTPStatus.INSUFFICIENT_STORAGE, text)
+    text = f"the snapshot is not complete after {SNAPSHOT_TIMEOUT_S:g} s; it continues"
+    raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, text)
+
+
+async def _check_may_order(visit: Visit, subcommand: str) -> None:
+    """Checks the permission before anything is told to the user, or done in its name.
+
+    The node checks permissions first, and executes no order for node 0.
+    """
+    (reply,) = await visit.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
+    is_permitted = isinstance(reply, ErrorReply) and reply.code in {"ERR", "NOTLEADER"}
+    if not is_permitted or access_error_of(reply) is not None:
+        checked(reply)
+
+
+async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], bool]) -> None:
+    """Repeats a `QUORATE.MEMBER` until it has taken effect."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + ORDER_TIMEOUT_S
+    accepted_in_term = None
+    complaint = "there is no leader"
+    while now() < deadline:
+        status = visit.node.status()
+        if is_done(status) and status.configuration_is_committed:
+            return
+        if status.leader is not None and status.term != accepted_in_term:
+            route = () if status.leader == status.id else ("QUORATE.ASK", status.leader)
+            (reply,) = await visit.client.pipeline((*route, "QUORATE.MEMBER", *words))
+            if isinstance(reply, ErrorReply) and reply.code in _TEMPORARY_CODES:
+                complaint = reply.text
+            else:
+                checked(reply)
+                accepted_in_term, complaint = status.term, "the leader has accepted it"
+        await asyncio.sleep(_POLL_S)
+    raise HttpError(
+        HTTPStatus.GATEWAY_TIMEOUT,
+        f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({complaint}). It may still "
+        "take effect: look at the members",
+    )
+
+
+async def _new_node(visit: Visit, text: str) -> NodeStatus:
+    """Returns the status of a node that may become a member.
+
+    One that has a log is refused: Raft could take that log for the leader's.
+    """
+    try:
+        address = clean_address(text)
+        check_advertised_address(address)
+    except ValueError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
+    try:
+        new = await read_status(address, timeout_s=NEW_NODE_TIMEOUT_S, access=visit.access)
+    except NoAnswerError as error:
+        advice = "start the node there with `quorate serve --join`, and log in here as `default`"
+        raise HttpError(HTTPStatus.BAD_GATEWAY, f"{error}: {advice}") from error
+    own = visit.node.status()
+    if new.cluster_id != own.cluster_id:
+        problem = f"belongs to cluster {new.cluster_id}, not to {own.cluster_id}: {_START_EMPTY}"
+    elif any(member.data_id == new.data_id for member in own.members):
+        problem = "is a member already"
+    elif new.members or new.last_index > 0:
+        problem = f"already has data: {_START_EMPTY}"
+    else:
+        return new
+    raise HttpError(HTTPStatus.CONFLICT, f"node {new.id} at {address} {problem}")

@@ -1,0 +1,37 @@
+"""`/readyz`: whether a client could be served through this node now."""
+
+import asyncio
+import contextlib
+
+from quorate.node.status import NodeStatus
+from quorate.runtime.web.messages import HttpError
+from quorate.runtime.web.node_client import NodeClient
+from quorate.runtime.web.visit import RunningNode
+
+READY_TIMEOUT_S = 0.8
+"""How long the read may take. Kubernetes waits 1 s for an answer by default."""
+
+
+async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
+    """Makes a linearizable read; returns None if it succeeds."""
+    if reason := _known_obstacle(running.node.status()):
+        return reason
+    with contextlib.closing(NodeClient(running.clients, addresses)) as client:
+        try:
+            async with asyncio.timeout(READY_TIMEOUT_S):
+                await client.confirm_read()
+        except TimeoutError:
+            return "no majority has confirmed a read in time, or the node is catching up"
+        except HttpError as error:
+            return f"a read was refused: {str(error).partition(' ')[0]}"  # no login: no addresses
+    return None
+
+
+def _known_obstacle(status: NodeStatus) -> str | None:
+    if status.snapshot_is_lost or status.snapshot_receiving is not None:
+        return "the node waits for a snapshot from the leader"
+    if status.snapshot_restoring is not None:
+        return "the node is restoring a snapshot"
+    if all(member.id != status.id for member in status.members):
+        return "the node is not a member of the cluster"
+    return "the node knows no leader" if status.leader is None else None

@@ -1,0 +1,59 @@
+"""What a call of the page works with."""
+
+import contextlib
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
+
+from quorate.node.node import Node
+from quorate.runtime.access import Access
+from quorate.runtime.clients import Clients
+from quorate.runtime.web.messages import HttpError, HttpRequest
+from quorate.runtime.web.node_client import NodeClient
+from quorate.storage.store import Store
+
+ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
+
+
+@dataclass(frozen=True, slots=True)
+class RunningNode:
+    """The parts of a server that the HTTP port uses."""
+
+    node: Node
+    clients: Clients
+    store: Store
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """One request that was admitted.
+
+    Attributes:
+        request: as it came.
+        client: has logged in, if the request has a login.
+        access: that login, and TLS for other nodes.
+        node: only to be looked at, after a command of `client` has shown the permission.
+        store: of the node, under the same condition.
+        resources: closed when the response is sent.
+    """
+
+    request: HttpRequest
+    client: NodeClient
+    access: Access
+    node: Node
+    store: Store
+    resources: contextlib.ExitStack
+
+    @property
+    def user(self) -> bytes:
+        """The name of the user."""
+        return self.access.username or b"default"
+
+    def arguments(self, shape: type[ArgumentsT]) -> ArgumentsT:
+        """Decodes the request's body, or raises `HttpError`."""
+        try:
+            return msgspec.json.decode(self.request.body, type=shape)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"wrong arguments: {error}") from error
