@@ -308,6 +308,8 @@ class Server:
         if ready.clients.users is not None:
             self.disk.store.remember_users(ready.clients.users)
         self.audit += ready.clients.audit
+        if ready.clients.answered:
+            self.node.meter.replies_sent(ready.clients.answered, self.now)
         bytes_to = Counter()
         for number, data in ready.clients.replies:
             bytes_to[number] += len(data)
@@ -331,6 +333,7 @@ class Server:
         if ready.write is not None:
             assert self.disk.pending is None, "at most one write is on its way"
             self.disk.pending = ready.write
+            self.node.meter.sync_began(ready.write, self.now)
         self._plan_snapshot_work(ready)
         return [Packet(self.me, envelope.to, envelope.message) for envelope in ready.messages]
 
@@ -390,6 +393,7 @@ class Server:
         if self.disk.pending is None:
             return False
         number = self.disk.complete()
+        self.node.meter.sync_ended(self.now)
         self.node.replica.persisted(number, self._cluster.now, raft_state_bytes=self.disk.size)
         self.has_input = True
         return True

@@ -30,6 +30,7 @@ from quorate.node.gateway import Gateway
 from quorate.node.known_users import KnownUsers
 from quorate.node.limits import NodeLimits
 from quorate.node.logins import Logins
+from quorate.node.meter import Meter
 from quorate.node.own_session import OwnSession
 from quorate.node.ready import GatewayReady
 from quorate.node.status import Statistics
@@ -111,7 +112,8 @@ class World:
         own_session = OwnSession(NODE, self.boot, LIMITS)
         replica, statistics = Replica(self), Statistics()
         logins = Logins(KnownUsers(replica), statistics.denials)
-        commands = SimpleNamespace(statistics=statistics, logins=logins)  # clients send writes only
+        # Clients send writes only.
+        commands = SimpleNamespace(statistics=statistics, logins=logins, meter=Meter())
         self.gateway = Gateway(replica, own_session, commands, LIMITS)
         self.connections = [self.connect() for _ in range(3)]
 

@@ -60,6 +60,7 @@ class Command:
         value_option: with it, a write answers with the value that its only key had.
         categories: for permissions.
         subcommands: the categories of each, by names such as `client|id`.
+        position: among the commands of the client protocol, for what a node counts by command.
     """
 
     def __init__(
@@ -77,6 +78,7 @@ class Command:
         subcommands: dict[str, str] | None = None,
     ) -> None:
         self.name = syntax.name
+        self.position = 0
         self.syntax = syntax
         self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
         self.group = group

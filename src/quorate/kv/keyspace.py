@@ -78,11 +78,13 @@ class Keyspace:
         scripts: and libraries of functions.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
+        expired_keys: how many were freed; no part of the replicated state.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
         self.max_memory = 0
+        self.expired_keys = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
         self._removed: list[Collection | Leftovers] = []
@@ -164,7 +166,9 @@ class Keyspace:
             return
         count = min(FREED_PER_MS * elapsed_ms, MAX_FREED)
         for database in self.databases:
-            count -= database.free_expired(count)
+            freed = database.free_expired(count)
+            self.expired_keys += freed
+            count -= freed
             count -= database.free_expired_fields(count)
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 

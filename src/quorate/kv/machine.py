@@ -227,6 +227,11 @@ class KeyValueMachine:
             return ErrorReply(error.code, error.text)
 
     @property
+    def expired_keys(self) -> int:
+        """How many expired keys this object has freed."""
+        return self._keyspace.expired_keys
+
+    @property
     def last_steps(self) -> int:
         """How much work the last read has done on collections."""
         return self._call.steps

@@ -3,7 +3,7 @@
 from quorate.kv.requests import encode_request
 from quorate.kv.users import USERS_LEVEL
 from quorate.node.client_memory import ClientMemory
-from quorate.node.connection import Connection, Slot
+from quorate.node.connection import Answers, Connection, Slot
 from quorate.node.known_users import KnownUsers
 from quorate.node.limits import NodeLimits
 from quorate.node.pending_requests import PendingRequests
@@ -37,10 +37,10 @@ class AdminSetter:
                 self._known.mark_admin_set()
         elif slot is None and can_submit and now >= self._next_at:
             self._next_at = now + self._limits.command_timeout_us
-            connection = Connection(0, self._limits, self._memory)
+            connection = Connection(0, self._limits, self._memory, Answers())
             connection.is_gone = True
-            self._pending.add(connection, Write(encode_request(change)), size=0, now=now)
-            self._slot = connection.last_slot
+            write = Write(encode_request(change))
+            self._slot = self._pending.add(connection, write, size=0, now=now)
             what = (
                 "with all permissions (--reset-admin)" if change.resets else "in case it has none"
             )

@@ -155,7 +155,7 @@ def describe_client(client: Connection, now: int) -> str:
         "name": state.name.decode(),
         "age": (now - client.opened_at) // 1_000_000,
         "idle": (now - client.active_at) // 1_000_000,
-        "flags": "x" if transactions.queue is not None else "N",
+        "flags": "O" * state.is_monitor + "x" * (transactions.queue is not None) or "N",
         "db": state.database or 0,
         "sub": 0,
         "psub": 0,

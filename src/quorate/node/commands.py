@@ -81,10 +81,23 @@ SERVER.add("DEBUG subcommand [argument ...]", "admin noscript", "SLEEP blocks th
 SERVER.add("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
 SERVER.add("LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot.")
 SERVER.add(
+    "LATENCY subcommand [argument ...]",
+    "admin noscript loading stale",
+    "Events of this node that took long.",
+    subcommands={"doctor graph histogram history latest reset": "admin", "help": ""},
+)
+SERVER.add("MONITOR", "admin noscript loading stale", "Shows the commands that this node accepts.")
+SERVER.add(
     "ROLE", "noscript loading stale fast @admin @dangerous", "Every node takes writes: master."
 )
 SERVER.add(
     "SENTINEL subcommand [argument ...]", "admin loading stale", "Names this node as the master."
+)
+SERVER.add(
+    "SLOWLOG subcommand [argument ...]",
+    "admin loading stale",
+    "Commands of this node that took long.",
+    subcommands={"get len reset": "admin", "help": ""},
 )
 SERVER.add("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")
 SERVER.add("TIME", "loading stale fast", "The date, in seconds since 1970 and microseconds.")
@@ -142,6 +155,11 @@ QUORATE.add(
     "QUORATE.MEMBER subcommand [argument ...]", "admin noscript @quorate", "Changes the members."
 )
 QUORATE.add(
+    "QUORATE.METRICS",
+    "loading stale @admin @dangerous @quorate",
+    "The metrics of this node, for Prometheus.",
+)
+QUORATE.add(
     "QUORATE.READ key [key ...]",
     "readonly",
     "The values of keys, and an index for QUORATE.EXEC.",
@@ -175,6 +193,9 @@ COMMANDS: dict[bytes, Command] = dict(
 
 _REPLACED = {name: SERVER.commands[name] for name in SERVER.commands.keys() & catalogue.COMMANDS}
 """What clusters have that do not have the command on the data yet."""
+
+for _position, (_name, _command) in enumerate(COMMANDS.items()):
+    _command.position = _REPLACED.get(_name, _command).position = _position
 
 INTERNAL_READS = {
     "quorate.read": INTERNAL.commands[b"GET"],
@@ -360,7 +381,7 @@ class Parser:
 
     def _check_local(self, command: Command, words: Arguments, earlier: int) -> None:
         """Checks a command that this node executes alone, after `earlier` such commands."""
-        changes_replies = command.name == "hello" or (
+        changes_replies = command.name in {"hello", "monitor"} or (
             command.name == "client" and words[1].upper() == b"REPLY"
         )
         changes_users = command.name == "acl" and words[1].upper() in {b"DELUSER", b"SETUSER"}

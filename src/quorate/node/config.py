@@ -5,23 +5,34 @@ from quorate.kv.glob import glob_matches
 from quorate.kv.help import help_on
 from quorate.kv.keyspace import databases_at
 from quorate.kv.replies import OK, Reply
+from quorate.kv.syntax import MAX_INTEGER, is_integer
 from quorate.node.commands import Arguments
 from quorate.node.limits import NodeLimits
+from quorate.node.meter import Meter
 from quorate.node.requests import printable
+from quorate.node.slow_log import MAX_SLOW_LOG_LENGTH
 
 _HELP = {
     "GET <pattern> [<pattern> ...]": "Return settings and their values.",
-    "SET <setting> <value> [...]": "Set maxmemory; accept the present value of other settings.",
-    "RESETSTAT": "Count from 0 again what INFO shows.",
+    "SET <setting> <value> [...]": (
+        "Set maxmemory, slowlog-* or latency-monitor-threshold; accept the present value of others."
+    ),
+    "RESETSTAT": "Count from 0 again what INFO shows, and the durations and errors of commands.",
 }
 _ADVICE = {
     "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
     "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
 }
 _MAX_PATTERNS = 1_000
+_RANGES = {
+    "latency-monitor-threshold": (0, MAX_INTEGER),
+    "slowlog-log-slower-than": (-1, MAX_INTEGER),
+    "slowlog-max-len": (0, MAX_SLOW_LOG_LENGTH),
+}
+"""The settings that a node lets change until it stops, with their least and greatest values."""
 
 
-def _settings(limits: NodeLimits, level: int, max_memory: int) -> dict[str, str]:
+def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> dict[str, str]:
     """Returns what a Redis would show that behaves like this node."""
     longest = limits.max_value_bytes if level == 1 else limits.max_large_value_bytes
     return {
@@ -29,6 +40,7 @@ def _settings(limits: NodeLimits, level: int, max_memory: int) -> dict[str, str]
         "appendonly": "yes",
         "cluster-enabled": "no",
         "databases": str(databases_at(level)),
+        "latency-monitor-threshold": str(meter.events.threshold_ms),
         "maxclients": str(limits.max_connections),
         "maxmemory": str(max_memory),
         "maxmemory-policy": "noeviction",
@@ -36,13 +48,17 @@ def _settings(limits: NodeLimits, level: int, max_memory: int) -> dict[str, str]
         "proto-max-bulk-len": str(longest),
         "requirepass": "",
         "save": "",
+        "slowlog-log-slower-than": str(meter.slow_log.threshold_us),
+        "slowlog-max-len": str(meter.slow_log.max_length),
         "timeout": "0",
     }
 
 
-def config(words: Arguments, limits: NodeLimits, level: int, max_memory: int) -> Reply:
-    """Executes `CONFIG GET`, and `CONFIG SET` of what is so already."""
-    settings = _settings(limits, level, max_memory)
+def config(
+    words: Arguments, limits: NodeLimits, level: int, max_memory: int, meter: Meter
+) -> Reply:
+    """Executes `CONFIG GET`, and `CONFIG SET` of the meter's settings and of what is so already."""
+    settings = _settings(limits, level, max_memory, meter)
     match [words[1].upper(), *words[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")
@@ -54,8 +70,7 @@ def config(words: Arguments, limits: NodeLimits, level: int, max_memory: int) ->
                 if any(glob_matches(pattern, name.encode()) for pattern in patterns)
             }
         case [b"SET", _, _, *_] if len(words) % 2 == 0:
-            for name, value in zip(words[2::2], words[3::2], strict=True):
-                _check(settings, name, value)
+            _set(settings, words, meter)
             return OK
         case [b"HELP"]:
             return help_on("CONFIG", _HELP)
@@ -77,6 +92,32 @@ def check_requirepass(words: Arguments, *, is_open: bool) -> None:
                 raise CommandError(f"change the password with ACL SETUSER default {rules}")
 
 
+def _set(settings: dict[str, str], words: Arguments, meter: Meter) -> None:
+    """Changes all settings of a call, or none."""
+    numbers: dict[str, int] = {}
+    for name, value in zip(words[2::2], words[3::2], strict=True):
+        setting = printable(name).lower()
+        if setting not in _RANGES:
+            _check(settings, name, value)
+            continue
+        least, most = _RANGES[setting]
+        if setting in numbers:
+            raise _failure(setting, "duplicate parameter")
+        if not is_integer(value):
+            raise _failure(setting, "argument couldn't be parsed into an integer")
+        if not least <= int(value) <= most:
+            raise _failure(setting, f"argument must be between {least} and {most} inclusive")
+        numbers[setting] = int(value)
+    slow_log, events = meter.slow_log, meter.events
+    events.threshold_ms = numbers.get("latency-monitor-threshold", events.threshold_ms)
+    slow_log.threshold_us = numbers.get("slowlog-log-slower-than", slow_log.threshold_us)
+    slow_log.resize(numbers.get("slowlog-max-len", slow_log.max_length))
+
+
+def _failure(setting: str, reason: str) -> CommandError:
+    return CommandError(f"CONFIG SET failed (possibly related to argument '{setting}') - {reason}")
+
+
 def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     """Refuses a change."""
     shown = printable(name)
@@ -85,7 +126,4 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
     if printable(value).lower() != present:
         advice = _ADVICE.get(shown.lower(), "what can be chosen is an option of `quorate serve`")
-        raise CommandError(
-            f"CONFIG SET failed (possibly related to argument '{shown}') - it is '{present}'; "
-            f"{advice}"
-        )
+        raise _failure(shown, f"it is '{present}'; {advice}")

@@ -9,17 +9,25 @@ have to wait are in a backlog, with everything behind them.
 """
 
 from collections import deque
+from typing import Final
 
+from quorate.kv.definition import Command
 from quorate.node.clearance import Clearance
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection_state import ConnectionState
+from quorate.node.error_counts import ErrorCounts
 from quorate.node.limits import NodeLimits
 from quorate.node.request_sizes import ANSWER_BYTES
 from quorate.node.requests import Call, Immediate, Question, Read, ReadBeforeWrite, Request, Write
+from quorate.node.shown_words import shown_words
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
 
 RequestKind = type[Request | ReadBeforeWrite | Immediate]
+KeptWords = list[bytes] | tuple[bytes, ...]
+"""A call for the slow log: the list as it arrived, or the `shown_words` of a large one."""
+_MAX_KEPT_BYTES: Final = 2048
+"""A request that takes up more memory is shortened at once."""
 
 
 class Slot:
@@ -38,19 +46,25 @@ class Slot:
         read: a read that may be answered. The reply is computed when it can be sent, since replies
             take up memory.
         reply: encoded, once it is known.
+        command: of the first request; None if the time until the reply is not measured.
+        other_commands: of the further requests that are not calls of `command`.
+        words: for the slow log.
     """
 
     __slots__ = (
         "arrived_at",
+        "command",
         "connection",
         "deadline",
         "is_muted",
         "kind",
+        "other_commands",
         "protocol",
         "read",
         "reply",
         "requests",
         "size",
+        "words",
     )
 
     def __init__(
@@ -66,6 +80,38 @@ class Slot:
         self.requests = 1
         self.read: Read | None = None
         self.reply: bytes | None = None
+        self.command: Command | None = None
+        self.other_commands: list[Command] | None = None
+        self.words: KeptWords | None = None
+
+    def measure(self, command: Command, words: list[bytes], size: int) -> None:
+        """Notes the call that the newest request is, and how much memory that takes up."""
+        if self.command is None:
+            self.command = command
+        elif command is self.command:
+            return
+        else:
+            if self.other_commands is None:
+                self.other_commands = []
+            self.other_commands.append(command)
+            if not command.may_take_long:  # otherwise the slow log should show this call
+                return
+        self.words = words if size <= _MAX_KEPT_BYTES else shown_words(words)
+
+
+class Answers:
+    """Collects the slots of all connections whose replies can be sent, for the `Meter`."""
+
+    def __init__(self) -> None:
+        self.errors = ErrorCounts()
+        self.slots: list[Slot] = []
+
+    def add(self, slot: Slot, reply: bytes) -> None:
+        self.errors.look_at(reply, slot.requests)
+        if slot.read is not None:
+            slot.reply = b""  # may be large, and the connection has it
+        if slot.command is not None:
+            self.slots.append(slot)
 
 
 class Connection:
@@ -99,6 +145,7 @@ class Connection:
     """
 
     __slots__ = (
+        "_answers",
         "_limits",
         "_memory",
         "_output",
@@ -136,6 +183,7 @@ class Connection:
         connection_id: int,
         limits: NodeLimits,
         memory: ClientMemory,
+        answers: Answers,
         addresses: tuple[str, str] = ("", ""),
         now: int = 0,
     ) -> None:
@@ -165,6 +213,7 @@ class Connection:
         self.is_gone = False
         self._limits = limits
         self._memory = memory
+        self._answers = answers
         self._slots: deque[Slot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
@@ -321,13 +370,15 @@ class Connection:
             or self.final_reply is not None
         ):
             return None
-        assert slot.reply is not None
+        reply = slot.reply
+        assert reply is not None
         self._slots.clear()
         self._pending = 0
         self.pending_bytes -= slot.size
         self.running[slot.kind] -= 1
-        self._memory.new_reply_bytes += len(slot.reply)
-        return slot.reply
+        self._memory.new_reply_bytes += len(reply)
+        self._answers.add(slot, reply)
+        return reply
 
     @property
     def only_ready_read(self) -> Slot | None:
@@ -352,6 +403,7 @@ class Connection:
         if not self._slots:
             self._output.append(reply)
             self._unblock(len(reply))
+            self._answers.errors.look_at(reply, 1)
             return
         slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0)
         slot.reply = reply
@@ -359,6 +411,12 @@ class Connection:
         self._pending += 1
         self.pending_bytes += ANSWER_BYTES
         self._memory.pending_bytes += ANSWER_BYTES
+
+    def measure_answer(self, command: Command, words: list[bytes], size: int, now: int) -> None:
+        """Has a call measured that this node has executed alone, until the end of the turn."""
+        slot = Slot(self, Immediate, 0, now, 0)
+        slot.measure(command, words, size)
+        self._answers.slots.append(slot)
 
     def next_ready_read(self) -> Slot | None:
         """Returns the next read to answer, if it is ready and everything before it is answered."""
@@ -382,9 +440,11 @@ class Connection:
         size = 0
         while slots and slots[0].reply is not None:
             slot = slots.popleft()
-            assert slot.reply is not None
-            self._output.append(slot.reply)
-            size += len(slot.reply)
+            reply = slot.reply
+            assert reply is not None
+            self._output.append(reply)
+            size += len(reply)
+            self._answers.add(slot, reply)
             self._pending -= slot.requests
             if slot.kind is Immediate:
                 self.pending_bytes -= slot.size

@@ -52,6 +52,7 @@ class ConnectionState:
         login: None without one.
         user: the id that requests carry; `ANONYMOUS` until a login is confirmed.
         is_trusted: whether commands on the data are known to need no check by this node.
+        is_monitor: whether the client has sent `MONITOR`.
     """
 
     def __init__(self) -> None:
@@ -65,6 +66,7 @@ class ConnectionState:
         self.login: Login | None = None
         self.user: str = ANONYMOUS
         self.is_trusted = False
+        self.is_monitor = False
 
     def log_in(self, login: Login) -> None:
         """Takes in a login that is not confirmed yet."""

@@ -15,7 +15,7 @@ from quorate.node.audit import audit_lines
 from quorate.node.batches import parse_batch
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
-from quorate.node.connection import Connection
+from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.debug import parse_sleep_us
 from quorate.node.guard import Guard
@@ -60,6 +60,8 @@ class Dispatcher:
         self._replica = replica
         self._commands = commands
         self._logins = commands.logins
+        self._meter = commands.meter
+        self._monitors = commands.meter.monitors
         self._limits = limits
         self._parser = parser
         self._guard = guard
@@ -85,6 +87,7 @@ class Dispatcher:
     def forget(self, connection: Connection) -> None:
         """Drops the local part of a disconnected client's transaction, and notes a lost reply."""
         self._local_calls.pop(connection.id, None)
+        self._monitors.remove(connection.id)
         if connection.running[Write] and not connection.state.muted_requests:
             self._commands.statistics.disconnects_during_write += 1
             self._audit += self.retry_notice.reply_lost(connection.addresses[0])
@@ -136,6 +139,8 @@ class Dispatcher:
                 return
         size = pending_bytes(arguments)
         request = self._parser.parse(command, arguments, state, size)
+        if self._monitors.count:
+            self._monitors.show(connection, command, arguments, self._meter.date_us(now))
         if request is None and command.name in {"exec", "watch"}:
             size += state.transactions.size
             request = (
@@ -144,7 +149,8 @@ class Dispatcher:
                 else state.transactions.take_write(state.user)
             )
             if request is not None and queue is not None and queue.has_local_part:
-                self._add_with_local_part(connection, request, queue, size=size, now=now)
+                slot = self._add_with_local_part(connection, request, queue, size=size, now=now)
+                slot.measure(command, arguments, size)
                 return
         elif request is None and command.name == "quorate.batch":
             check = partial(self._guard.check, connection, now=now)
@@ -153,6 +159,7 @@ class Dispatcher:
             self._add(connection, command, arguments, request, size=size, now=now)
         else:
             connection.answer(self._execute_local(command, arguments, connection, now))
+            connection.measure_answer(command, arguments, size, now)
 
     def _add(
         self,
@@ -169,7 +176,7 @@ class Dispatcher:
             self._audit += self.retry_notice.write_arrived(connection.addresses[0])
         if request.returned is not None:
             size += self._length(request.returned)
-        self._pending.add(connection, request, size=size, now=now)
+        self._pending.add(connection, request, size=size, now=now).measure(command, arguments, size)
         if command.name == "watch":  # what it finds belongs to the `EXEC` behind it
             connection.awaited = connection.last_slot
         elif command.run is None and "admin" in command.flags:
@@ -204,16 +211,15 @@ class Dispatcher:
 
     def _add_with_local_part(
         self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
-    ) -> None:
-        """Begins a transaction that `finish_transactions` has to complete."""
+    ) -> Slot:
+        """Begins a transaction that `finish_transactions` has to complete; returns its slot."""
         for query in (write.returned, *queue.lengths_in_other_databases()):
             if query is not None:
                 size += self._length(query)
         self._pending.begin_chunk()  # for a slot of its own
-        self._pending.add(connection, write, size=size, now=now)
-        slot = connection.last_slot
-        assert slot is not None
+        slot = self._pending.add(connection, write, size=size, now=now)
         self._local_calls[connection.id] = LocalCalls(slot, queue)
+        return slot
 
     def finish_transactions(self, now: int) -> None:
         """Executes the local part of the transactions that have an outcome."""
@@ -246,7 +252,10 @@ class Dispatcher:
         except CommandError:
             transactions.abort()
             raise
-        if self._guard.admits(connection, find_command(words, self._parser.level), words, now):
+        command = find_command(words, self._parser.level)
+        if self._guard.admits(connection, command, words, now):
+            if self._monitors.count:
+                self._monitors.show(connection, command, words, self._meter.date_us(now))
             transactions.add(state.database, words, size)
             connection.answer(QUEUED)
 
@@ -265,5 +274,7 @@ class Dispatcher:
         """Begins `ACL SETUSER` or `DELUSER`. Later requests are checked when it has its reply."""
         write = change_users(words, connection.state, self._logins.known)
         self._audit += audit_lines(connection, command, words)
-        self._pending.add(connection, write, size=pending_bytes(words), now=now)
-        connection.awaited = connection.last_slot
+        size = pending_bytes(words)
+        slot = self._pending.add(connection, write, size=size, now=now)
+        slot.measure(command, words, size)
+        connection.awaited = slot

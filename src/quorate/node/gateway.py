@@ -21,6 +21,7 @@ from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.local_commands import LocalCommands
 from quorate.node.login_watch import LoginWatch
+from quorate.node.meter import Meter
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.read_pace import ReadPace
@@ -45,6 +46,9 @@ class Gateway:
         own_session: carries the writes of plain connections.
         commands: answers what concerns a connection or the node itself.
         limits: of this node.
+
+    Attributes:
+        meter: of the node.
     """
 
     def __init__(
@@ -57,6 +61,8 @@ class Gateway:
         self._replica = replica
         self._commands = commands
         self._statistics = commands.statistics
+        self.meter: Meter = commands.meter
+        self._monitors = commands.meter.monitors
         self._limits = limits
         self._parser = Parser(limits)
         self._memory = ClientMemory(limits)
@@ -102,11 +108,17 @@ class Gateway:
         """
         self._statistics.connections += 1
         connection = Connection(
-            next(self._connection_ids), self._limits, self._memory, addresses, now
+            next(self._connection_ids),
+            self._limits,
+            self._memory,
+            self.meter.answers,
+            addresses,
+            now,
         )
         if len(self._connections) >= self._limits.max_connections:
             stranger = self._login_watch.take_oldest_stranger()
             if stranger is None:
+                self._statistics.refused_connections += 1
                 connection.answer(_TOO_MANY_CONNECTIONS)
                 connection.closing = True
             else:
@@ -251,6 +263,12 @@ class Gateway:
         self._commands.begin_turn()
         self._pace.begin_turn()
 
+    def end_turn(self, ready: GatewayReady) -> None:
+        """Gives the driver the answered requests, to measure when it sends the replies."""
+        answers = self.meter.answers
+        if answers.slots:
+            ready.answered, answers.slots = answers.slots, []
+
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
         if report.ticket < 0:
@@ -293,6 +311,8 @@ class Gateway:
         self._holds.release_due(now)
         dispatcher = self._dispatcher
         dispatcher.finish_transactions(now)
+        if self._monitors.count:
+            dispatcher.killed += self._monitors.deliver(self._guard.may_monitor, self._active)
         if self._is_quiet(now, can_submit=can_submit):
             return False
         self._evict_stalled(ready, now)
@@ -317,6 +337,7 @@ class Gateway:
         if (
             self._active
             or self._dispatcher.has_effects
+            or self._monitors.has_work
             or (self._wanting_room and self._memory.has_room_next_turn)
         ):
             return now
@@ -363,6 +384,7 @@ class Gateway:
         evicted = self._memory.take_evicted(now)
         for connection_id in evicted:
             self.close_connection(connection_id, now)
+            self._statistics.evicted_clients += 1
         ready.evicted += evicted
         if self._memory.is_full_of_requests:
             self._evict_for_requests(ready, now)
@@ -376,6 +398,7 @@ class Gateway:
             if self._connections[connection_id].pending_bytes:
                 self.close_connection(connection_id, now)
                 ready.evicted.append(connection_id)
+                self._statistics.evicted_clients += 1
 
     def _send_reply(self, slot: Slot, ready: GatewayReady) -> None:
         connection = slot.connection

@@ -20,7 +20,7 @@ from quorate.kv.users import (
 )
 from quorate.node.acl_command import CHANGES, LOOKS
 from quorate.node.batches import calls_of, find_batched
-from quorate.node.commands import Arguments, Parser
+from quorate.node.commands import COMMANDS, Arguments, Parser
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ConnectionState
 from quorate.node.holds import Holds
@@ -205,6 +205,10 @@ class Guard:
         denial = self._denial(connection, command, words)
         if denial is not None:
             raise self._noted(denial, connection, now)
+
+    def may_monitor(self, connection: Connection) -> bool:
+        """Whether the known users allow `MONITOR` to a client."""
+        return self._denial(connection, COMMANDS[b"MONITOR"], [b"MONITOR"]) is None
 
     def _user(self, connection: Connection) -> User:
         login = connection.state.login

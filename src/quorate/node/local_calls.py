@@ -5,10 +5,11 @@ and later requests of the connection wait too. The log has a `PING` in place of 
 The node executes the command afterwards, and puts its reply in place of the `PONG`.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
 from quorate.node.connection import Slot
+from quorate.node.encoded_replies import split_replies
 from quorate.node.results import UNKNOWN
 from quorate.node.transactions import Queue
 from quorate.wire.resp_reply import encode_array, encode_error
@@ -47,7 +48,8 @@ class LocalCalls:
         if reply.startswith((b"*-1", b"_")):  # a watched key has changed
             connection.state.database = self._database_before
             return
-        replies = list(_split_array(reply)) if reply.startswith(b"*") else []
+        first = reply.index(b"\n") + 1
+        replies = list(split_replies(reply, first)) if reply.startswith(b"*") else []
         if len(replies) != self._length:  # the leader's reply makes no sense
             self.slot.reply = UNKNOWN
             return
@@ -65,24 +67,3 @@ class LocalCalls:
             size += len(replies[position])
         connection.state.database = self._database_after
         self.slot.reply = encode_array(replies)
-
-
-def _split_array(array: bytes) -> Iterator[bytes]:
-    """Yields the encoded items of an array that this node has encoded."""
-    end = array.index(b"\n") + 1
-    while end < len(array):
-        begin, missing = end, 1
-        while missing:
-            line = array[end : array.index(b"\n", end) + 1]
-            end += len(line)
-            missing -= 1
-            match line[:1]:
-                case b"$" if int(line[1:]) >= 0:
-                    end += int(line[1:]) + 2
-                case b"*" | b"~":
-                    missing += max(0, int(line[1:]))
-                case b"%":
-                    missing += 2 * int(line[1:])
-                case _:
-                    pass
-        yield array[begin:end]

@@ -20,6 +20,7 @@ from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
 from quorate.node.logins import Logins
 from quorate.node.members import Members
+from quorate.node.meter import Meter
 from quorate.node.overview import NodeView, Overview
 from quorate.node.requests import Immediate
 from quorate.node.server_commands import ServerCommands
@@ -44,6 +45,7 @@ class LocalCommands:
 
     Attributes:
         logins: logs clients in.
+        meter: of the node.
     """
 
     def __init__(
@@ -55,6 +57,7 @@ class LocalCommands:
         users: KnownUsers,
     ) -> None:
         self.logins = Logins(users, server.statistics.denials)
+        self.meter: Meter = server.meter
         self._level = level
         self._overview = overview
         self._members = members
@@ -110,6 +113,9 @@ class LocalCommands:
         elif command.name == "acl":
             date_ms = self._level.date_ms(now)
             reply = acl(arguments, connection.state, self.logins, parser, now=now, date_ms=date_ms)
+        elif command.name == "monitor":
+            self.meter.monitors.add(connection)
+            reply = OK
         elif command.group == "server" and command.name != "swapdb":
             if command.name == "config":
                 check_requirepass(arguments, is_open=self.logins.known.users.is_open)
@@ -118,6 +124,8 @@ class LocalCommands:
         elif command.group == "quorate":
             reply = self._about_the_cluster(command.name, arguments, connection, len(clients), now)
         else:
+            if command.name == "reset":
+                self.meter.monitors.remove(connection.id)
             reply = _about_the_connection(command, arguments, connection, level)
         # HELLO and RESET change the protocol of their own reply.
         encoded = encode_reply(reply, connection.state.protocol)
@@ -142,6 +150,8 @@ class LocalCommands:
                 return (self._overview.info.cluster_id, user, *self._overview.servers)
             case "quorate.status":
                 return msgspec.json.encode(self._look(connections).status)
+            case "quorate.metrics":
+                return self._server.metrics(self._look(connections))
             case "quorate.snapshot":
                 return self._server.snapshot(self._look(connections).status)
             case "quorate.level":

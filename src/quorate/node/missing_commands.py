@@ -5,9 +5,9 @@ Rules may name them, so that users can be copied from a Redis.
 
 _COMMANDS = """
 asking bgrewriteaof blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster dump
-failover latency lolwut migrate module monitor pfdebug pfselftest psubscribe psync publish pubsub
+failover lolwut migrate module pfdebug pfselftest psubscribe psync publish pubsub
 punsubscribe readonly readwrite replconf replicaof restore restore-asking save shutdown slaveof
-slowlog spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof xack xadd xautoclaim
+spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof xack xadd xautoclaim
 xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim
 """
 _SUBCOMMANDS = """

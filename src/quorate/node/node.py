@@ -21,6 +21,7 @@ from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
 from quorate.node.local_commands import LocalCommands
 from quorate.node.members import Members
+from quorate.node.meter import Meter
 from quorate.node.overview import Overview
 from quorate.node.own_session import OwnSession
 from quorate.node.ready import GatewayReady, NodeReady
@@ -62,6 +63,7 @@ class Node:
         members: changes the members of the cluster.
         level: raises the level of the cluster.
         overview: describes the node.
+        meter: measures commands and writes to the log.
         raft: what this server knows of the cluster; read-only.
     """
 
@@ -113,6 +115,8 @@ class Node:
         self.overview = Overview(
             self.replica, self.level, info, election_timeout_us=election_timeout_us
         )
+        self.meter = Meter()
+        self.meter.set_date(info.started_ms, now)
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -127,7 +131,9 @@ class Node:
                 self.overview,
                 self.members,
                 self.level,
-                ServerCommands(self.overview, self.level, self.replica, settings.limits),
+                ServerCommands(
+                    self.overview, self.level, self.replica, self.meter, settings.limits
+                ),
                 KnownUsers(
                     self.replica, users, settings.admin_password, resets_admin=settings.resets_admin
                 ),
@@ -161,6 +167,7 @@ class Node:
         self.level.announced(hello.sender, hello.levels)
         self.level.dates.read(hello.sender, hello.date_ms, now)
         self.level.dates.read(self.raft.me, date_ms, now)
+        self.meter.set_date(date_ms, now)
         self._compare_clocks(now)
 
     def _compare_clocks(self, now: int) -> None:
@@ -236,6 +243,9 @@ class Node:
             replica.propose(now)
             if not (has_reads or replica.has_outcomes):
                 break
+        gateway.end_turn(clients)
+        if self.raft.leader is not None:
+            self.meter.note_leader(self.raft.current_term)
         return NodeReady(replica.take_ready(now), clients)
 
     @property

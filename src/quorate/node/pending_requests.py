@@ -118,10 +118,11 @@ class PendingRequests:
         """Lets the next writes not join earlier ones, which arrived separately."""
         self._joinable = None
 
-    def add(self, connection: Connection, request: Request, *, size: int, now: int) -> None:
-        """Begins a request, or puts it into the backlog if it has to wait for earlier ones."""
-        if self._joinable is not None and self._join(self._joinable, connection, request, size):
-            return
+    def add(self, connection: Connection, request: Request, *, size: int, now: int) -> Slot:
+        """Begins a request, or puts it into the backlog if it has to wait; returns its slot."""
+        before = self._joinable
+        if before is not None and self._join(before, connection, request, size):
+            return before.slot
         slot = connection.new_slot(request, size=size, now=now)
         if (
             not connection.backlog
@@ -132,6 +133,7 @@ class PendingRequests:
         else:
             self._unanswered[slot] = None
             connection.backlog.append((request, slot))
+        return slot
 
     @staticmethod
     def _join(before: PendingWrite, connection: Connection, request: Request, size: int) -> bool:

@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.kv.users import Users
+from quorate.node.connection import Slot
 from quorate.node.requests import Question
 from quorate.replica.ready import ReplicaReady
 
@@ -22,6 +23,7 @@ class GatewayReady(msgspec.Struct):
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
         audit: lines for the node's log.
         users: to save for the next start, if they have changed.
+        answered: for `Meter.replies_sent`, if there are any and the driver measures.
     """
 
     replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
@@ -33,6 +35,7 @@ class GatewayReady(msgspec.Struct):
     sleep_us: int = 0
     audit: tuple[str, ...] = ()
     users: Users | None = None
+    answered: list[Slot] | None = None
 
 
 class NodeReady(msgspec.Struct, frozen=True):

@@ -3,14 +3,18 @@
 from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
+from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.replies import OK, Reply, SimpleString
 from quorate.kv.syntax import parse_integer
 from quorate.node.commands import Arguments
 from quorate.node.config import config
 from quorate.node.info import describe
+from quorate.node.latency_command import latency
 from quorate.node.levels import ClusterLevel
 from quorate.node.limits import NodeLimits
+from quorate.node.meter import Meter
+from quorate.node.metrics import Sources, describe_metrics
 from quorate.node.overview import NodeView, Overview
 from quorate.node.sentinel import sentinel
 from quorate.node.status import NodeStatus, Statistics
@@ -24,10 +28,12 @@ class ServerCommands:
         overview: describes the node.
         level: of the cluster; knows the date.
         replica: takes snapshots.
+        meter: of the node.
         limits: of this node.
 
     Attributes:
         statistics: since the start of the node.
+        meter: see above.
     """
 
     def __init__(
@@ -35,14 +41,17 @@ class ServerCommands:
         overview: Overview,
         level: ClusterLevel,
         replica: Replica[Query, Reply],
+        meter: Meter,
         limits: NodeLimits,
     ) -> None:
         self.statistics = Statistics()
+        self.meter = meter
         self._overview = overview
         self._level = level
         self._replica = replica
         self._limits = limits
         self._described: tuple[NodeView, Arguments, str] | None = None  # the last reply to `INFO`
+        self._measured: tuple[NodeView, str] | None = None  # the last reply to `QUORATE.METRICS`
 
     def execute(
         self, name: str, words: Arguments, look: Callable[[], NodeView], now: int, *, level: int
@@ -64,6 +73,10 @@ class ServerCommands:
                 return self._info(look(), now, words[1:])
             case "config":
                 return self._config(words, level)
+            case "slowlog":
+                return self.meter.slow_log.execute(words)
+            case "latency":
+                return latency(words, self.meter, now)
             case "time":
                 date_ms = self._level.date_ms(now)
                 return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
@@ -96,10 +109,28 @@ class ServerCommands:
         self._described = view, sections, text
         return text
 
+    def metrics(self, view: NodeView) -> str:
+        """Returns the reply to `QUORATE.METRICS`, which is made once for each view."""
+        if self._measured is None or self._measured[0] is not view:
+            state = self._replica.state
+            assert isinstance(state.machine, KeyValueMachine)
+            sources = Sources(
+                view,
+                self._overview.info,
+                self.statistics,
+                self.meter,
+                self._replica.taker,
+                state.sessions,
+                state.machine.expired_keys,
+            )
+            self._measured = view, describe_metrics(sources)
+        return self._measured[1]
+
     def _config(self, words: Arguments, level: int) -> Reply:
         if [word.upper() for word in words[1:]] != [b"RESETSTAT"]:
-            return config(words, self._limits, level, self._overview.memory[1])
+            return config(words, self._limits, level, self._overview.memory[1], self.meter)
         self.statistics.reset()
+        self.meter.reset_commands()
         return OK
 
     def _wait(self, words: Arguments) -> int:

@@ -187,21 +187,30 @@ class Statistics(msgspec.Struct):
         commands: that they have sent.
         denials: refused logins and commands, by reason.
         disconnects_during_write: connections that ended before the reply to a plain write.
+        refused_connections: at the limit on connections.
+        evicted_clients: see `node.client_memory`.
     """
 
     connections: int = 0
     commands: int = 0
     denials: Counter[str] = msgspec.field(default_factory=Counter)
     disconnects_during_write: int = 0
+    refused_connections: int = 0
+    evicted_clients: int = 0
 
     def reset(self) -> None:
         """Begins again with 0."""
         self.denials.clear()
         self.connections = self.commands = self.disconnects_during_write = 0
+        self.refused_connections = self.evicted_clients = 0
 
 
 def _no_bytes() -> int:
     return 0
+
+
+def _unknown() -> None:
+    return None
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -209,6 +218,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         measure_memory: returns how much memory the process has, in bytes.
+        measure_free_space: the same for the file system of the data; None if that is not known.
+        measure_processor_s: returns the processor time of the process, if that is known.
         list_certificates: returns those in use.
         started_ms: when the node was made, by the machine's clock, in milliseconds since 1970.
     """
@@ -222,6 +233,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     build: str = "interpreted"
     started_ms: int = 0
     measure_memory: Callable[[], int] = _no_bytes
+    measure_free_space: Callable[[], int | None] = _unknown
+    measure_processor_s: Callable[[], float | None] = _unknown
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()
     tls_mode: str = "off"

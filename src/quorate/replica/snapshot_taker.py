@@ -23,6 +23,7 @@ class SnapshotTaker:
     Attributes:
         has_failed: there was no space for the last snapshot, and none was finished since; read-
             only.
+        completed: how many snapshots were taken; read-only.
     """
 
     def __init__(self, settings: SnapshotSettings) -> None:
@@ -33,6 +34,7 @@ class SnapshotTaker:
         self._part_is_out = False
         self._not_before = 0
         self._replaced_until = 0
+        self.completed = 0
         self.has_failed = False
 
     # ------------------------------------------------------------------ when
@@ -169,6 +171,7 @@ class SnapshotTaker:
         self._part_is_out = False
         if self._walk is not None and self._walk.is_whole:
             self._walk = None
+            self.completed += 1
             self.has_failed = False
         self._not_before = now + (0 if self._walk is None else self._settings.pause_us)
 

@@ -207,8 +207,11 @@ class Clients:
             _log.info("%s", line)
         if ready.sleep_us:
             time.sleep(ready.sleep_us / 1e6)  # `DEBUG SLEEP` blocks the event loop on purpose
-        if ready.replies or self._delayed:
-            self._send(ready.replies)
+        if ready.replies or ready.answered or self._delayed:
+            now = monotonic_us()
+            if ready.answered:
+                self._gateway.meter.replies_sent(ready.answered, now)
+            self._send(ready.replies, now)
         for connection in ready.closing:
             if connection in self._clients:
                 client = self._clients[connection]
@@ -230,13 +233,13 @@ class Clients:
 
     # ------------------------------------------------------------------ replies
 
-    def _send(self, replies: list[tuple[int, bytes]]) -> None:
+    def _send(self, replies: list[tuple[int, bytes]], now: int) -> None:
         """Sends replies, large ones only as long as there is time.
 
         To the node, delayed replies look like those that a client's socket has not taken. The list
         is emptied on the way, since many large replies take up much memory.
         """
-        until = monotonic_us() + REPLY_TIME_US
+        until = now + REPLY_TIME_US
         for connection in list(self._delayed):
             self._send_delayed(connection)
             if monotonic_us() >= until:

@@ -111,6 +111,7 @@ class Driver:
     ) -> None:
         self._node = node
         self._replica = node.replica
+        self._meter = node.meter
         self._loop = loop
         self._peers = peers
         self._log = log
@@ -422,14 +423,18 @@ class Driver:
             self._snapshots.receive(received)
         if ready.restore_from is not None:
             self._snapshots.restore()
-        if ready.write is None or not self._log.write(ready.write):
+        if ready.write is None:
+            return False
+        self._meter.sync_began(ready.write, monotonic_us())
+        if not self._log.write(ready.write):
             return False
         self._persisted(ready.write.number)
         return self._replica.has_ready
 
     def _persisted(self, number: int) -> None:
-        size = self._log.raft_state_bytes
-        self._replica.persisted(number, monotonic_us(), raft_state_bytes=size)
+        now = monotonic_us()
+        self._meter.sync_ended(now)
+        self._replica.persisted(number, now, raft_state_bytes=self._log.raft_state_bytes)
 
     # ------------------------------------------------------------------ the clock
 
