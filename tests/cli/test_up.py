@@ -1,18 +1,23 @@
 """`quorate up`: the life of a local cluster in the foreground."""
 
 import asyncio
+import contextlib
 import fcntl
 import json
 import os
 import shutil
 import signal
+import socket
 
 import pytest
 from tests.cli.running import HANG_S, error_of, free_base_port, quorate, up
 from tests.integration.eventually import eventually
+from tests.web.site import Port
 
 from quorate.runtime.ask import ask, ask_status
 from quorate.runtime.clerk import Clerk
+from quorate.runtime.local_cluster import HTTP_PORT_DISTANCE
+from quorate.runtime.local_ports import reserve
 from quorate.wire.announcement import LEVELS
 
 pytestmark = pytest.mark.processes
@@ -199,3 +204,15 @@ def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
     with up("--dir", tmp_path) as second:
         second.output.wait_for("asks for a login")
         second.stop()
+
+
+def test_page_is_served_even_if_its_usual_port_is_taken(tmp_path):
+    base_port = free_base_port()
+    with contextlib.ExitStack() as stack:
+        if reserve(base_port + HTTP_PORT_DISTANCE):  # else it is taken already
+            stack.enter_context(socket.create_server(("127.0.0.1", base_port + HTTP_PORT_DISTANCE)))
+        running = stack.enter_context(up("--dir", tmp_path, "--base-port", base_port, "--nodes", 1))
+        address = running.output.wait_for("page: ").removeprefix("page: http://")
+        assert address != f"127.0.0.1:{base_port + HTTP_PORT_DISTANCE}"
+        Port(address).wait_for("/readyz", "ready")
+        running.stop()

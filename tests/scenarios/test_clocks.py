@@ -75,7 +75,7 @@ def test_no_module_reads_the_wall_clock():
             (f"runtime/{name}.py", "from datetime")
             for name in ("authority", "node_tls", "tls_contexts")
         },
-        ("cli/expiry.py", "from datetime"),
+        ("runtime/expiry.py", "from datetime"),
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),

@@ -59,6 +59,7 @@ class Browser:
                 for element in self.driver.find_elements(By.CSS_SELECTOR, selector):
                     if text in element.text and element.is_displayed():
                         return use(element)
+            return None
 
         try:
             return eventually(attempt, f"{selector} shows {text!r}")

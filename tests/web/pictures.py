@@ -35,7 +35,7 @@ def send_load(address, name, stop):
     with redis.Redis(*address, client_name=name) as client:
         for step in itertools.count():
             with client.pipeline(transaction=False) as pipeline:
-                for number in range(round(12 + 6 * math.sin(time.monotonic() / 3))):
+                for number in range(round(12 + 6 * math.sin(time.perf_counter() / 3))):
                     key = f"session:{(step + number) % 500}"
                     pipeline.get(key) if number % 3 else pipeline.set(key, "x" * 100, ex=600)
                 pipeline.execute()

@@ -41,8 +41,8 @@ _RELEASE_TIMEOUT_S = 3.0
     "--base-port",
     type=WholeNumber(1, 65_535 - PEER_PORT_DISTANCE - _MAX_NODES),
     help="The client port of node 1; the next nodes use the next ports. Each node's port for other "
-    f"nodes is {PEER_PORT_DISTANCE} higher, and that of its page {HTTP_PORT_DISTANCE} if it is free."
-    f"  [default: {DEFAULT_BASE_PORT}]",
+    f"nodes is {PEER_PORT_DISTANCE} higher, and that of its page {HTTP_PORT_DISTANCE} if it is "
+    f"free.  [default: {DEFAULT_BASE_PORT}]",
 )
 @click.option(
     "--nodes",

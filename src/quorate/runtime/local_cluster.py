@@ -157,7 +157,7 @@ class LocalCluster:
         return self._data_dirs.get(node) or data_dir_of(self.directory, node)
 
     def add_http_ports(self) -> None:
-        """Has each node serve HTTP from its next start: on its usual port, or else on a free one."""
+        """Has each node serve HTTP from its next start: on its usual port, or a free one."""
         own = {parse_address(a).port for m in self.members for a in (m.client, m.peer)}
         for member in self.members:
             port = parse_address(member.client).port + HTTP_PORT_DISTANCE

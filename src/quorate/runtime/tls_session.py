@@ -60,6 +60,11 @@ class TlsSession:
         """Returns the next bytes of the handshake, or the alert that tells of an error."""
         return self._outgoing.read()
 
+    @property
+    def has_certificate(self) -> bool:
+        """Whether the other side has shown a certificate, which is then verified."""
+        return self._tls.getpeercert(binary_form=True) is not None
+
     def certificate(self) -> Certificate:
         """Returns the verified certificate of the other side; an empty one if it has none."""
         try:

@@ -11,7 +11,6 @@ from http import HTTPStatus
 from quorate.runtime.names import is_literal
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.web.messages import HttpError, HttpRequest
-from quorate.wire.peer_certificate import Certificate
 
 _PRIVATE_DOMAINS = (".localhost", ".local", ".internal")
 """No web site can have a name below these (RFC 6761, RFC 6762, and a resolution of ICANN)."""
@@ -24,7 +23,7 @@ def check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
     if request.tls is None:
         if not tls.accepts_plain_text:
             raise HttpError(HTTPStatus.FORBIDDEN, "this node accepts only TLS: use https://")
-    elif tls.settings.authenticates_clients and request.tls.certificate() == Certificate():
+    elif tls.settings.authenticates_clients and not request.tls.has_certificate:
         raise HttpError(HTTPStatus.FORBIDDEN, "this node asks for a certificate of the client")
 
 

@@ -12,7 +12,7 @@ function parse(text) {
   for (const [, name, labels = "", digits] of text.matchAll(SAMPLE)) {
     const value = Number(digits);
     if (WATCHING.test(labels)) continue;
-    if (name === "quorate_commands_total") {
+    if (name === "quorate_command_duration_seconds_count") {
       sample.commands += value;
     } else if (name === "quorate_command_duration_seconds_bucket") {
       const bound = Number(/\ble="([^"]+)"/.exec(labels)[1].replace("+Inf", "Infinity"));

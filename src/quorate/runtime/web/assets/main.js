@@ -109,5 +109,5 @@ addEventListener("hashchange", openSection);
 const starting = new AbortController();
 repeat(RETRY_MS, starting.signal, async () => {
   await attempt(starting.signal, async () => begin(await read("login")));
-  if (main.querySelector("div, form")) starting.abort();
+  if (session || main.querySelector(".login")) starting.abort();
 });

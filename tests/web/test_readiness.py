@@ -1,0 +1,43 @@
+"""`/livez` and `/readyz` through the life of a node."""
+
+import pytest
+from tests.integration.cluster import Cluster
+from tests.web.site import port_of, running_cluster
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.mark.long
+def test_ready_only_with_a_majority(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        leader, followers = cluster.leader(), cluster.followers()
+        port = port_of(cluster, leader)
+        with cluster.paused(*followers):
+            assert port.get("/readyz").status == 503  # although it may still think that it leads
+            assert port.get("/livez").status == port.get("/metrics").status == 200
+        port.wait_for("/readyz", "ready")
+
+
+def test_not_ready_while_stopping(tmp_path):
+    options = ("--command-timeout-s", "60")
+    with running_cluster(tmp_path, nodes=1, serve_options=options) as cluster:
+        port = port_of(cluster)
+        with cluster.connect(1) as client:  # replies that it does not read keep the node running
+            client.call("SET", "k", bytes(1_000_000))
+            client.send(b"GET k\r\n" * 30)
+            client.socket.recv(1)
+            cluster.local.begin_stop(1)
+            assert port.wait_for("/readyz", "not ready: the node is stopping").status == 503
+            assert port.get("/livez").status == 200
+
+
+def test_alive_while_it_waits_for_its_cluster(tmp_path):
+    with Cluster(tmp_path, nodes=2) as cluster:
+        cluster.local.add_http_ports()
+        cluster.local.start_node(1)
+        port = port_of(cluster)
+        port.wait_for("/livez", "alive")
+        assert port.wait_for("/readyz", "not ready: the node knows no leader").status == 503
+        found = port.call("cluster").json()
+        assert not found["serves"]
+        assert any("2 of the 2 voters are needed" in line for line in found["findings"])
