@@ -136,7 +136,7 @@ def test_every_command_is_tested():
         "ROLE",
         "SENTINEL",
     }
-    elsewhere |= {"ACL", "BGSAVE", "LASTSAVE"}
+    elsewhere |= {"ACL", "BGSAVE", "LASTSAVE", "LATENCY", "MONITOR", "QUORATE.METRICS", "SLOWLOG"}
     on_data = {name.decode() for name, command in PRESENT.items() if command.run is not None}
     others = {name.decode() for name in PRESENT} - on_data  # those on the data: in tests/kv
     assert (tested | below | in_test_status | elsewhere) - on_data == others

@@ -1,0 +1,24 @@
+# Scrapes the three nodes of a cluster, and loads the alerts. docs/monitoring.md explains it.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  # The alerts find the nodes by this name. Further clusters: quorate-NAME, one job for each.
+  - job_name: quorate
+    static_configs:
+      # Each node's --listen-http. Name the nodes themselves, never a load balancer.
+      - targets: ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"]
+
+    # If the cluster has users:
+    # basic_auth:
+    #   username: prometheus
+    #   password_file: quorate-password
+
+    # If the nodes use TLS:
+    # scheme: https
+    # tls_config:
+    #   ca_file: ca.crt

@@ -1,0 +1,44 @@
+"""Prometheus's own checker, and a reader of its text format."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from quorate.node.metrics import METRICS
+
+DEPLOYED = Path(__file__).parents[2] / "deploy/monitoring"
+needs_promtool = pytest.mark.skipif(
+    shutil.which("promtool") is None, reason="needs promtool, of Debian's package prometheus"
+)
+
+
+def promtool(*arguments, text=None):
+    done = subprocess.run(
+        ["promtool", *map(str, arguments)], input=text, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def samples(text):
+    """Returns the values of a reply to `QUORATE.METRICS`, by name and labels."""
+    lines = [line.rpartition(" ") for line in text.splitlines() if not line.startswith("#")]
+    return {series: float(value) for series, _, value in lines}
+
+
+def check_names(query):
+    """Checks that a query names only metrics that exist, and selects only by their labels."""
+    labels = {"up": ()}
+    for metric in METRICS:
+        if metric.kind == "histogram":
+            labels[f"{metric.name}_bucket"] = (*metric.labels, "le")
+            labels[f"{metric.name}_sum"] = labels[f"{metric.name}_count"] = metric.labels
+        else:
+            labels[metric.name] = metric.labels
+    named = re.findall(r"\b(up\b|(?:quorate|process)_\w+)(\{[^}]*\})?", query)
+    assert named, query
+    for name, selector in named:
+        assert name in labels, query
+        assert set(re.findall(r"(\w+)[=!]", selector)) <= {"instance", "job", *labels[name]}, query
