@@ -38,7 +38,7 @@ class ErrorCounts:
         if count == 1:
             if _is_error(replies):
                 self._add(replies)
-        elif _is_error(replies) or b"\n-" in replies:
+        elif _is_error(replies) or replies.find(b"\n-") >= 0:  # `in` takes much longer
             for reply in split_replies(replies):
                 if _is_error(reply):
                     self._add(reply)
