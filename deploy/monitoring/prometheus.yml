@@ -22,3 +22,5 @@ scrape_configs:
     # scheme: https
     # tls_config:
     #   ca_file: ca.crt
+    #   cert_file: client.crt  # these two only for --tls-auth-clients
+    #   key_file: client.key

@@ -26,8 +26,8 @@ from quorate.wire.resp_reply import RespVersion
 RequestKind = type[Request | ReadBeforeWrite | Immediate]
 KeptWords = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_words` of a large one."""
-_MAX_KEPT_BYTES: Final = 2048
-"""A request that takes up more memory is shortened at once."""
+_MAX_KEPT_BYTES: Final = 1024
+"""A larger request is shortened at once, since a write would keep its values twice."""
 
 
 class Slot:
