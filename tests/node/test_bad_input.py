@@ -163,9 +163,9 @@ requests = st.builds(
 
 
 def ends_or_mutes(words):
-    """Whether the client gets no replies after this command."""
+    """Whether the client gets other than one reply for each command after this one."""
     match [word.upper() for word in words]:
-        case [b"QUIT", *_] | [b"CLIENT", b"REPLY", *_]:
+        case [b"QUIT" | b"MONITOR", *_] | [b"CLIENT", b"REPLY", *_]:
             return True
         case _:
             return False

@@ -265,3 +265,9 @@ def test_learned_address_of_another_cluster_is_not_used():
 def test_earlier_level_is_refused_with_advice():
     with pytest.raises(NotExecutedError, match=r"^this client needs .* raise-level"):
         Driver(started(levels=Levels(1, 5))).call("INCR n")
+
+
+def test_monitor_is_refused_because_its_lines_would_pass_for_replies():
+    driver = Driver(started())
+    assert "use redis.Redis" in str(driver.call("MONITOR"))
+    assert driver.call("INCR n", "MULTI", "SLOWLOG LEN", "EXEC") == [1, b"OK", b"QUEUED", [0]]

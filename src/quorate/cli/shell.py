@@ -26,7 +26,10 @@ from quorate.kv.replies import ErrorReply
 from quorate.runtime.access import Access
 from quorate.wire.errors import ProtocolError
 
-_answers_text = re.compile(rb"INFO\b|CLIENT (INFO|LIST)\b|QUORATE\.STATUS\b", re.IGNORECASE).match
+_answers_text = re.compile(
+    rb"INFO\b|CLIENT (INFO|LIST)\b|LATENCY (DOCTOR|GRAPH)\b|QUORATE\.(METRICS|STATUS)\b",
+    re.IGNORECASE,
+).match
 """Finds commands that answer a text, which is shown without quotes."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 """Commands after which a server sends messages until the connection ends."""

@@ -28,7 +28,7 @@ _NOT_REPEATED = frozenset(
     }
 )
 _LOCAL_IN_TRANSACTIONS = frozenset(
-    {b"CLIENT", b"COMMAND", b"CONFIG", b"INFO", b"LASTSAVE", b"ROLE", b"TIME", b"WAIT"}
+    b"CLIENT COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT".split()
 )
 """As a node does, the client executes these after the transaction."""
 
@@ -105,6 +105,8 @@ class Conversation:
                 return CommandError("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
                 return CommandError("CLIENT REPLY is not supported: each call needs its reply")
+            case "monitor":
+                return CommandError("MONITOR is not supported here: use redis.Redis for one node")
             case _ if name in _NOT_REPEATED:
                 return (yield from self._courier.send_once(words))
         (reply,) = yield from self._courier.read([words])
