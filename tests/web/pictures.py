@@ -1,4 +1,7 @@
-"""Takes the pictures of docs/page.md, of a cluster under load: `python -m tests.web.pictures`."""
+"""Takes the pictures of docs/page.md, of a cluster under load: `python -m tests.web.pictures`.
+
+It needs Pillow, which makes the files small.
+"""
 
 import contextlib
 import io
@@ -15,7 +18,8 @@ from tests.web.browser import open_browser
 from tests.web.site import port_of, running_cluster
 
 PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
-CHARTED_S = 26
+CHARTED_S = 27
+MAX_HEIGHT = 1170
 
 
 def fill(client):
@@ -61,7 +65,8 @@ def under_load(address):
 def take(browser, name, *, width=1100, scheme="light"):
     browser.emulate(width=width, height=600, scheme=scheme)
     main = browser.find("main").rect
-    browser.emulate(width=width, height=math.ceil(main["y"] + main["height"]), scheme=scheme)
+    height = min(MAX_HEIGHT, math.ceil(main["y"] + main["height"]))
+    browser.emulate(width=width, height=height, scheme=scheme)
     picture = Image.open(io.BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
     picture.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURES / f"{name}.png", optimize=True)
 

@@ -7,9 +7,11 @@ import tarfile
 
 import pytest
 from tests.cli.running import QUORATE, error_of, quorate
-from tests.integration.eventually import HANG_S
+from tests.integration.cluster import Connection
+from tests.integration.eventually import HANG_S, eventually
 from tests.web.site import port_of
 
+from quorate.clerk.addresses import parse_address
 from quorate.runtime.clerk import Clerk
 from quorate.runtime.local_ports import free_ports
 
@@ -50,16 +52,19 @@ def test_backup_becomes_a_new_cluster_and_never_the_old_member(single, tmp_path)
         Clerk(client_address, username="app", password="secret") as clerk,
     ):
         assert clerk.get("k", timeout=HANG_S) == VALUE
-        clerk.put("k", "new", timeout=HANG_S)
+        with Connection(parse_address(client_address)) as client:  # in the node's own session
+            eventually(lambda: client.call("SET", "k", "new") == b"OK", "a plain write works")
 
 
 def test_damaged_snapshot_is_not_sent_and_the_node_goes_on(single, port):
-    assert port.call("snapshot").status == 200
-    (path,) = single.local.data_dir(1).glob("*.snapshot")
-    with path.open("r+b") as file:
-        file.seek(-4, io.SEEK_END)
-        file.write(b"oops")
-    assert port.call("backup").status == 500
+    def fails_after_damage():
+        assert port.call("snapshot").status == 200
+        with max(single.local.data_dir(1).glob("*.snapshot")).open("r+b") as file:
+            file.seek(-4, io.SEEK_END)
+            file.write(b"oops")
+        return port.call("backup").status == 500
+
+    eventually(fails_after_damage, "no entry in between has caused a new snapshot")
     with single.connect(1) as client:
         assert client.call("SET", "k", "v") == b"OK"
-    assert port.call("backup").status == 200
+    eventually(lambda: port.call("backup").status == 200, "a new snapshot is sent")

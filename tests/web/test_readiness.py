@@ -1,7 +1,10 @@
 """`/livez` and `/readyz` through the life of a node."""
 
+from contextlib import ExitStack
+
 import pytest
 from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
 from tests.web.site import port_of, running_cluster
 
 pytestmark = pytest.mark.processes
@@ -29,6 +32,25 @@ def test_not_ready_while_stopping(tmp_path):
             cluster.local.begin_stop(1)
             assert port.wait_for("/readyz", "not ready: the node is stopping").status == 503
             assert port.get("/livez").status == 200
+
+
+def test_full_node_is_not_ready_and_takes_no_order(tmp_path):
+    """Its error for a connection too many once passed for the permission to add a member."""
+    options = ("--max-connections", "4")
+    with running_cluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as stack:
+        port = port_of(cluster)
+
+        def is_full():
+            stack.enter_context(cluster.connect(1))
+            return "a read was refused" in port.get("/readyz").text
+
+        eventually(is_full, "the node is full")
+        eventually(
+            lambda: is_full() and "max number" in port.call("add", address=port.address).text,
+            "an order is refused",
+        )
+        stack.close()
+        port.wait_for("/readyz", "ready")
 
 
 def test_alive_while_it_waits_for_its_cluster(tmp_path):

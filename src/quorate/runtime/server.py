@@ -6,6 +6,7 @@ import logging
 import os
 import random
 import secrets
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from importlib.metadata import version
@@ -35,6 +36,7 @@ from quorate.runtime.founding import (
     has_data,
     why_not_new,
 )
+from quorate.runtime.free_space import free_bytes
 from quorate.runtime.handshakes import Handshakes
 from quorate.runtime.listening import Listeners, listen
 from quorate.runtime.log_writer import LogWriter
@@ -362,6 +364,8 @@ def _node_info(
         build=BUILD,
         started_ms=wall_clock_ms(),
         measure_memory=resident_bytes,
+        measure_free_space=partial(free_bytes, config.data_dir),
+        measure_processor_s=time.process_time,
         client_sockets=clients.addresses,
         peer_sockets=peers.addresses,
         tls_mode="off" if tls is None else tls.settings.mode,

@@ -45,7 +45,7 @@ class Backup:
         self._small_files = {segment_name(1): empty_segment()}
         if store.users is not None:  # else a node would need no login until it has the snapshot's
             self._small_files[users_file.FILE_NAME] = users_file.encode_users(store.users)
-        outdated = msgspec.structs.replace(store.identity, is_outdated=True, boot=0)
+        outdated = msgspec.structs.replace(store.identity, is_outdated=True)
         self._small_files[identity.FILE_NAME] = identity.encode_identity(outdated)
         self._file: File | None = None
         self._unchecked: Iterator[bytes] = iter(())

@@ -31,7 +31,7 @@ class Backups:
 
     async def download(self, visit: Visit) -> HttpResponse:
         """Answers an archive with every write that was acknowledged before the request."""
-        await visit.client.call("QUORATE.SERVERS")  # refuses a client without a login
+        await visit.check_admitted()
         await visit.client.confirm_read()
         await _check_is_administrator(visit)
         if self._is_busy:

@@ -97,7 +97,7 @@ class Conversation:
         headers = _headers_of(head)
         body = bytearray()
         if self._http.they_are_waiting_for_100_continue:
-            await self._send_event(h11.InformationalResponse(status_code=100, headers=()))
+            await self._send_event(h11.InformationalResponse(status_code=100, headers=[]))
         while isinstance(event := await self._next_event(), h11.Data):
             body += event.data
         path = head.target.decode("latin-1").partition("?")[0]

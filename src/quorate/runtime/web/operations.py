@@ -12,11 +12,11 @@ from typing import Annotated
 import msgspec
 
 from quorate.clerk.addresses import check_advertised_address, clean_address
-from quorate.clerk.errors import access_error_of
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
 from quorate.runtime.ask import NoAnswerError, read_status
+from quorate.runtime.new_member import why_not_addable
 from quorate.runtime.web.messages import HttpError, HttpResponse, text_response
 from quorate.runtime.web.node_client import Words, checked
 from quorate.runtime.web.visit import Visit
@@ -26,8 +26,8 @@ NEW_NODE_TIMEOUT_S = 5.0
 """How long a node that is to be added has to tell its status."""
 SNAPSHOT_TIMEOUT_S = 600.0
 _POLL_S = 0.1
+_REPEAT_AFTER_S = 2.0
 _TEMPORARY_CODES = {"NOTLEADER", "TRYAGAIN"}
-_START_EMPTY = "start it with `--join` and an empty data directory"
 
 
 class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
@@ -75,8 +75,8 @@ async def add(visit: Visit) -> HttpResponse:
         (*words, "LEARNER") if wanted.learner else words,
         lambda status: any(member.data_id == new.data_id for member in status.members),
     )
-    role = "a learner" if wanted.learner else "a member, and votes as soon as it has caught up"
-    return text_response(f"node {new.id} is {role}")
+    vote = "" if wanted.learner else ", and votes as soon as it has caught up"
+    return text_response(f"node {new.id} is a member{vote}")
 
 
 async def snapshot(visit: Visit) -> HttpResponse:
@@ -106,9 +106,9 @@ async def _check_may_order(visit: Visit, subcommand: str) -> None:
 
     The node checks permissions first, and executes no order for node 0.
     """
+    await visit.check_admitted()  # a full node answers ERR too
     (reply,) = await visit.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
-    is_permitted = isinstance(reply, ErrorReply) and reply.code in {"ERR", "NOTLEADER"}
-    if not is_permitted or access_error_of(reply) is not None:
+    if not (isinstance(reply, ErrorReply) and reply.code in {"ERR", "NOTLEADER"}):
         checked(reply)
 
 
@@ -116,20 +116,22 @@ async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], boo
     """Repeats a `QUORATE.MEMBER` until it has taken effect."""
     now = asyncio.get_running_loop().time
     deadline = now() + ORDER_TIMEOUT_S
-    accepted_in_term = None
+    accepted_at = None
     complaint = "there is no leader"
     while now() < deadline:
         status = visit.node.status()
         if is_done(status) and status.configuration_is_committed:
             return
-        if status.leader is not None and status.term != accepted_in_term:
+        is_due = accepted_at is None or now() >= accepted_at + _REPEAT_AFTER_S
+        if status.leader is not None and is_due:
             route = () if status.leader == status.id else ("QUORATE.ASK", status.leader)
             (reply,) = await visit.client.pipeline((*route, "QUORATE.MEMBER", *words))
-            if isinstance(reply, ErrorReply) and reply.code in _TEMPORARY_CODES:
-                complaint = reply.text
+            if not isinstance(reply, ErrorReply):
+                accepted_at, complaint = now(), "the leader has accepted it"
+            elif reply.code in _TEMPORARY_CODES or accepted_at is not None:
+                complaint = reply.text  # the cause may be an effect that this node has yet to see
             else:
                 checked(reply)
-                accepted_in_term, complaint = status.term, "the leader has accepted it"
         await asyncio.sleep(_POLL_S)
     raise HttpError(
         HTTPStatus.GATEWAY_TIMEOUT,
@@ -139,10 +141,7 @@ async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], boo
 
 
 async def _new_node(visit: Visit, text: str) -> NodeStatus:
-    """Returns the status of a node that may become a member.
-
-    One that has a log is refused: Raft could take that log for the leader's.
-    """
+    """Returns the status of a node that may become a member."""
     try:
         address = clean_address(text)
         check_advertised_address(address)
@@ -153,13 +152,6 @@ async def _new_node(visit: Visit, text: str) -> NodeStatus:
     except NoAnswerError as error:
         advice = "start the node there with `quorate serve --join`, and log in here as `default`"
         raise HttpError(HTTPStatus.BAD_GATEWAY, f"{error}: {advice}") from error
-    own = visit.node.status()
-    if new.cluster_id != own.cluster_id:
-        problem = f"belongs to cluster {new.cluster_id}, not to {own.cluster_id}: {_START_EMPTY}"
-    elif any(member.data_id == new.data_id for member in own.members):
-        problem = "is a member already"
-    elif new.members or new.last_index > 0:
-        problem = f"already has data: {_START_EMPTY}"
-    else:
-        return new
-    raise HttpError(HTTPStatus.CONFLICT, f"node {new.id} at {address} {problem}")
+    if problem := why_not_addable(new, address, visit.node.status()):
+        raise HttpError(HTTPStatus.CONFLICT, problem)
+    return new

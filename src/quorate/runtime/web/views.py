@@ -17,7 +17,7 @@ _ASKED_TOGETHER = MAX_QUESTIONS // 2  # leaves room for another page, and for an
 
 async def login(visit: Visit) -> HttpResponse:
     """Says who the user is, and which node this is."""
-    await visit.client.call("QUORATE.SERVERS")  # every user may, but no stranger
+    await visit.check_admitted()
     identity = visit.store.identity
     user = visit.user.decode(errors="replace")
     return json_response({"user": user, "node": identity.node, "cluster": identity.cluster_id})

@@ -51,6 +51,10 @@ class Visit:
         """The name of the user."""
         return self.access.username or b"default"
 
+    async def check_admitted(self) -> None:
+        """Raises `HttpError` unless the node accepts the client as one of its users."""
+        await self.client.call("QUORATE.SERVERS")  # needs no permission
+
     def arguments(self, shape: type[ArgumentsT]) -> ArgumentsT:
         """Decodes the request's body, or raises `HttpError`."""
         try:

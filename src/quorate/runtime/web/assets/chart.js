@@ -5,6 +5,7 @@ import { duration } from "./format.js";
 import { PERIOD_MS, SPAN_MS } from "./history.js";
 
 const SPANS_MS = [30_000, 60_000, 120_000, SPAN_MS];
+const HEADROOM = 1.05;
 const GAP_MS = 5 * PERIOD_MS; // a line is not drawn over a longer time without points
 
 /** Returns a round number of units that is not below the value. */
@@ -34,7 +35,7 @@ export function chart(heading, points, series, format, base = 1000) {
   const now = points.at(-1) ?? { time: 0 };
   const span = SPANS_MS.find((each) => each >= now.time - points[0]?.time) ?? SPANS_MS[0];
   const values = points.flatMap((point) => fields.map((field) => point[field])).filter(Number.isFinite);
-  const top = ceiling(Math.max(...values), base);
+  const top = ceiling(HEADROOM * Math.max(...values), base);
   const x = (point) => (100 - (100 * (now.time - point.time)) / span).toFixed(2);
 
   function draw(field, position) {

@@ -76,6 +76,7 @@ async function collectMetrics(own) {
     own.metricsError = null;
   } catch (error) {
     own.metricsError = error;
+    if (error.status === 401 && own === session) askForLogin();
     if (error.status === 403) own.end.abort();
   }
   if (own === session) section.onMetrics?.(own.metricsError);
