@@ -13,6 +13,7 @@ from tests.integration.eventually import eventually
 _OPTIONS = (
     "--headless",
     "--disable-gpu",
+    "--hide-scrollbars",
     "--disable-dev-shm-usage",
     "--disable-quic",
     "--no-first-run",

@@ -19,7 +19,8 @@ from tests.web.site import port_of, running_cluster
 
 PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
 CHARTED_S = 27
-MAX_HEIGHT = 1170
+OUTAGE_S = 4
+MAX_HEIGHT = 1180
 
 
 def fill(client):
@@ -87,6 +88,7 @@ def main():
             take(browser, "page-light")
             take(browser, "page-dark", scheme="dark")
             cluster.kill(cluster.followers()[0])
+            time.sleep(OUTAGE_S)
             browser.find(".badge", "no answer")
             take(browser, "page-phone", width=390)
             browser.click("nav a", "Members")
