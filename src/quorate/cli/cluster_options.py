@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from quorate.clerk.urls import Urls, parse_urls
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.parameters import Directory
-from quorate.runtime.access import access_to, client_context, read_password
+from quorate.runtime.access import ANONYMOUS, access_to, client_context, read_password
 
 PASSWORD_VARIABLE = "QUORATE_PASSWORD"  # noqa: S105 - its name
 
@@ -28,7 +28,11 @@ _ADVICE = {
 }
 
 
-def _parse_servers(ctx: click.Context, _parameter: click.Parameter, text: str) -> Urls:
+def _parse_servers(
+    ctx: click.Context, _parameter: click.Parameter, text: str | None
+) -> Urls | None:
+    if text is None:
+        return None
     try:
         urls = parse_urls(text)
     except ValueError as error:
@@ -65,11 +69,21 @@ CLUSTER_VARIABLES = (*_VARIABLES.values(), PASSWORD_VARIABLE)
 
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the options to a command, which takes them as `servers` and `access`."""
+    return _add_options(command, _OPTIONS)
 
+
+def optional_cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Does as `cluster_options`, but `servers` is empty if none are given."""
+    return _add_options(command, _OPTIONS | {"servers": _OPTIONS["servers"] | {"required": False}})
+
+
+def _add_options(
+    command: Callable[..., Any], options: dict[str, dict[str, Any]]
+) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_access(
         *,
-        servers: Urls,
+        servers: Urls | None,
         tls: bool,
         tls_dir: Path | None,
         ca: Path | None,
@@ -79,6 +93,8 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         password_file: Path | None,
         **others: object,
     ) -> object:
+        if servers is None:
+            return command(servers=(), access=ANONYMOUS, **others)
         files = _tls_files(tls_dir, ca, cert, key_file)
         try:
             context = client_context(*files) if tls or any(files) else None
@@ -90,7 +106,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(servers=servers.servers, access=access, **others)
 
-    for name, settings in reversed(_OPTIONS.items()):
+    for name, settings in reversed(options.items()):
         parameter = "key_file" if name == "key" else name  # some commands have an argument KEY
         flag = f"--{name.replace('_', '-')}"
         option = click.option(

@@ -28,6 +28,7 @@ _COMMANDS = {
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",
+    "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",
     "incr": "quorate.cli.operations",

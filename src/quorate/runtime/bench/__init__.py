@@ -1,0 +1,1 @@
+"""Measures a cluster and a disk, for `quorate bench` and the programs in `benchmarks/`."""
