@@ -90,10 +90,12 @@ def test_a_rate_is_spread_over_the_servers(cluster, servers):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_removes_the_keys(servers, client, number):
+def test_a_signal_reports_the_load_and_removes_the_keys(cluster, servers, client, number):
     with measuring(servers) as (process, output):
         assert client.dbsize() == 1501
+        wait_for_writes(cluster)
         process.send_signal(number)
+        output.wait_for("SET, 2 connections")
         output.wait_for("The keys are removed.")
         assert process.wait(HANG_S) == 130
     assert client.keys() == [b"mine"]

@@ -14,13 +14,13 @@ import uvloop
 from quorate.cli.bench_keys import BenchKeys
 from quorate.cli.bench_plan import Plan, Shape
 from quorate.cli.bench_results import (
-    BUSY_SHARE,
     ClusterReport,
     LoadResult,
     Tally,
     format_headings,
     format_row,
     notes_on,
+    result_of,
 )
 from quorate.cli.bench_targets import Targets, check_room, find_targets
 from quorate.cli.cluster_options import with_advice
@@ -64,6 +64,7 @@ class _Run:
         self._plan = plan
         self._as_json = as_json
         self._keys = BenchKeys(plan)
+        self._width = max(len(str(shape)) for shape in plan.loads)
         self._targets: Targets
         self._results: list[LoadResult] = []
 
@@ -108,13 +109,11 @@ class _Run:
     async def _measure_all(self) -> None:
         self._print_beginning()
         await self._create_keys()
-        width = max(len(str(shape)) for shape in self._plan.loads)
-        self._print(f"\n{format_headings(width)}")
+        self._print(f"\n{format_headings(self._width)}")
         for shape in self._plan.loads:
             if self._results and not self._plan.spread:
                 await self._follow_leader()
-            self._results.append(await self._measure(shape))
-            self._print(format_row(self._results[-1], width))
+            await self._measure(shape)
 
     async def _follow_leader(self) -> None:
         before = self._targets.leader
@@ -135,38 +134,25 @@ class _Run:
             reason = escape(next(iter(tally.errors), "the connection was lost").encode())
             raise CommandFailure(f"the keys could not be written: {with_advice(reason)}")
 
-    async def _measure(self, shape: Shape) -> LoadResult:
+    async def _measure(self, shape: Shape) -> None:
+        """Runs a load and reports its result, also if it is interrupted."""
         tally, commands = Tally(), self._keys.commands(shape.command)
-        expected = self._keys.reply_to(shape.command)
-        load = Load(tally, timeout_s=self._plan.timeout_s, expected=expected)
+        timeout_s, servers = self._plan.timeout_s, self._targets.servers
+        load = Load(tally, timeout_s=timeout_s, expected=self._keys.reply_to(shape.command))
         with contextlib.closing(load):
-            await load.connect(
-                self._targets.servers,
-                shape.connections,
-                self._access,
-                timeout_s=self._plan.timeout_s,
-            )
+            await load.connect(servers, shape.connections, self._access, timeout_s=timeout_s)
             stopwatch = Stopwatch()
-            async with (
-                load.at_full_speed(commands, pipeline=shape.pipeline)
-                if shape.rate is None
-                else load.at_rate(commands, shape.rate)
-            ):
-                await load.wait(self._plan.seconds)
-                busy = stopwatch.busy_share
-            seconds = stopwatch.seconds
-        return LoadResult(
-            load=shape,
-            servers=self._targets.servers[: shape.connections],
-            seconds=round(seconds, 3),
-            succeeded=len(tally.latencies),
-            per_second=round(len(tally.latencies) / seconds, 1),
-            latency_ms=tally.latencies.percentiles(),
-            errors=dict(tally.errors.most_common()),
-            lost_connections=load.lost,
-            generator_busy=round(busy, 2),
-            generator_was_limit=busy > BUSY_SHARE,
-        )
+            try:
+                async with (
+                    load.at_full_speed(commands, pipeline=shape.pipeline)
+                    if shape.rate is None
+                    else load.at_rate(commands, shape.rate)
+                ):
+                    await load.wait(self._plan.seconds)
+            finally:
+                result = result_of(shape, servers, tally, stopwatch, lost_connections=load.lost)
+                self._results.append(result)
+                self._print(format_row(result, self._width))
 
     # ------------------------------------------------------------------ output
 

@@ -88,8 +88,8 @@ def meaning_of(small: SyncSpeed, large: SyncSpeed) -> list[str]:
     notes = [
         (
             f"Each write waits for a sync of {latency_ms.p50:.2f} ms, so a client that sends one "
-            f"at a time gets at most {small.syncs_per_second:,.0f} a second. Writes of many clients "
-            "share a sync."
+            f"at a time gets at most {small.syncs_per_second:,.0f} a second. Writes of many "
+            "clients share a sync."
         ),
         (
             f"Keep the node's disk writes below {large.bytes_per_second / 2e6:,.0f} MB/s, half of "

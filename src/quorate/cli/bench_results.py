@@ -7,6 +7,7 @@ import msgspec
 from quorate.cli.bench_plan import Shape
 from quorate.cli.shell_text import escape
 from quorate.runtime.bench.latencies import Latencies, Percentiles
+from quorate.runtime.bench.stopwatch import Stopwatch
 
 MAX_ERROR_KINDS = 20
 """Further texts of errors are counted together."""
@@ -62,6 +63,25 @@ class ClusterReport(msgspec.Struct, kw_only=True):
     keys_removed: bool = False
 
 
+def result_of(
+    shape: Shape, servers: list[str], tally: Tally, stopwatch: Stopwatch, *, lost_connections: int
+) -> LoadResult:
+    """Returns the result of a load that has just ended."""
+    seconds, busy = stopwatch.seconds, stopwatch.busy_share
+    return LoadResult(
+        load=shape,
+        servers=servers[: shape.connections],
+        seconds=round(seconds, 3),
+        succeeded=len(tally.latencies),
+        per_second=round(len(tally.latencies) / seconds, 1),
+        latency_ms=tally.latencies.percentiles(),
+        errors=dict(tally.errors.most_common()),
+        lost_connections=lost_connections,
+        generator_busy=round(busy, 2),
+        generator_was_limit=busy > BUSY_SHARE,
+    )
+
+
 def format_latencies(latency_ms: Percentiles | None) -> str:
     """Returns the cells below `LATENCY_HEADINGS`."""
     if latency_ms is None:
@@ -91,7 +111,10 @@ def notes_on(results: list[LoadResult]) -> list[str]:
     for result in results:
         troubles = [f"{n:,} failed: {escape(text.encode())}" for text, n in result.errors.items()]
         if result.lost_connections:
-            troubles.append(f"connections lost: {result.lost_connections:,}")
+            troubles.append(
+                f"connections lost: {result.lost_connections:,}; the load ran for "
+                f"{result.seconds:.1f} s"
+            )
         if result.load.rate is not None and result.per_second < _KEPT_UP_SHARE * result.load.rate:
             troubles.append("the rate was not reached, so latency includes the wait in a queue")
         if troubles:
