@@ -1,19 +1,13 @@
-"""Measures what the disk itself can write, as an upper bound for `benchmarks.scaling`.
-
-Like Quorate's log, each file is filled with zeros first, then written in order and synced with
-`fdatasync`. The time for the zeros is not counted.
-"""
+"""`quorate bench --disk` in several processes at once: an upper bound for `benchmarks.scaling`."""
 
 import multiprocessing
-import os
-import tempfile
 import threading
-import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
+from quorate.runtime.bench.disk import blank_segment, measure_syncs
+
 FILE_BYTES = 64 * 1024 * 1024
-_ZEROS_BYTES = 64 * 1024
 _START_TIMEOUT_S = 60.0
 
 
@@ -34,17 +28,6 @@ def values_per_second(
 def _syncs_per_second(
     directory: Path, size: int, seconds: float, start: threading.Barrier
 ) -> float:
-    data = os.urandom(size)
-    with tempfile.TemporaryFile(dir=directory) as file:
-        descriptor = file.fileno()
-        os.posix_fallocate(descriptor, 0, FILE_BYTES)
-        for offset in range(0, FILE_BYTES, _ZEROS_BYTES):
-            os.pwrite(descriptor, bytes(_ZEROS_BYTES), offset)
-        os.fsync(descriptor)
+    with blank_segment(directory, FILE_BYTES) as file:
         start.wait(_START_TIMEOUT_S)
-        began, syncs = time.perf_counter(), 0
-        while (elapsed := time.perf_counter() - began) < seconds:
-            os.pwrite(descriptor, data, syncs % (FILE_BYTES // size) * size)
-            os.fdatasync(descriptor)
-            syncs += 1
-        return syncs / elapsed
+        return measure_syncs(file, write_bytes=size, seconds=seconds).syncs_per_second

@@ -1,26 +1,23 @@
-"""A load of `SET`s for benchmarks: at a constant rate, or as fast as the servers answer.
+"""The load of `quorate bench` with plain `SET`s, which keeps the time of each write.
 
-At a constant rate, writes are sent on schedule, whether earlier ones are answered or not, and their
-latency counts from the scheduled time. So a pause of the servers delays all writes that were due
-meanwhile, as it would with real clients.
+A write that fails ends the benchmark.
 """
 
 import asyncio
 import contextlib
 import random
-import time
 from array import array
-from collections import deque
-from collections.abc import AsyncIterator, Coroutine
-from typing import NamedTuple, cast
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from typing import NamedTuple
 
 import uvloop
 
+from quorate.runtime.bench.load import Load
 from quorate.wire.resp_client import encode_command
 
-TICK_S = 0.001
 KEYS_PER_REQUEST = 200
 REQUESTS_AHEAD = 8
+TIMEOUT_S = 120.0
 
 
 def key_of(number: int) -> bytes:
@@ -32,8 +29,7 @@ class Sample(NamedTuple):
     """The writes that were answered in some period.
 
     Attributes:
-        due: when each write was due, in seconds of `perf_counter`, which is more precise than the
-            clock of uvloop.
+        due: when each write was due, in seconds of the monotonic clock, as `perf_counter` tells.
         latency: how much later it was answered, in seconds.
     """
 
@@ -41,36 +37,37 @@ class Sample(NamedTuple):
     latency: "array[float]"
 
 
-class Connection(asyncio.Protocol):
-    """A connection; replies arrive in the order of the writes."""
+class Samples:
+    """Records the outcomes of a load."""
 
-    def __init__(self, load: "WriteLoad") -> None:
-        self._load = load
-        self._transport: asyncio.Transport
-        self.waiting: deque[float] = deque()
+    def __init__(self) -> None:
+        self._sample = Sample(array("d"), array("d"))
+        self._failure = ""
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
+    def answered(self, due_us: int, now_us: int) -> None:
+        self._sample.due.append(due_us / 1e6)
+        self._sample.latency.append((now_us - due_us) / 1e6)
 
-    def send(self, requests: bytes, due: list[float]) -> None:
-        """Sends writes that were due at these times."""
-        self.waiting.extend(due)
-        self._transport.write(requests)
+    def failed(self, reason: str, count: int) -> None:
+        self._failure = f"{count} writes have failed: {reason}"
 
-    def data_received(self, data: bytes) -> None:
-        assert b"-" not in data, f"a write has failed: {data[:200]!r}"
-        count = data.count(b"\n")
-        now = time.perf_counter()
-        for _ in range(count):
-            self._load.answered(self.waiting.popleft(), now)
-        if not self.waiting:
-            self._load.all_answered(self)
+    def check(self) -> None:
+        assert not self._failure, self._failure
 
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._load.lost(exc)
+    def take(self) -> Sample:
+        sample, self._sample = self._sample, Sample(array("d"), array("d"))
+        return sample
 
-    def close(self) -> None:
-        self._transport.abort()
+
+async def send_all(
+    server: str, requests: Iterator[bytes], *, connections: int = 1, pipeline: int = REQUESTS_AHEAD
+) -> None:
+    """Sends encoded commands as fast as they are answered."""
+    samples = Samples()
+    with contextlib.closing(Load(samples, timeout_s=TIMEOUT_S)) as load:
+        await load.connect([server], connections, timeout_s=TIMEOUT_S)
+        await load.send_all(requests, pipeline=pipeline)
+    samples.check()
 
 
 class WriteLoad:
@@ -87,115 +84,43 @@ class WriteLoad:
         self._rng = random.Random(1)
         self._keys = keys
         self._value = bytes(64 + n % 26 for n in range(value_bytes))
-        self._connections: list[Connection] = []
-        self._sample = Sample(array("d"), array("d"))
-        self._is_closed_loop = False
-        self._failure: Exception | None = None
+        self._samples = Samples()
+        self._load = Load(self._samples, timeout_s=TIMEOUT_S)
 
     async def connect(self, count: int) -> None:
-        host, _, port = self._address.rpartition(":")
-        loop = asyncio.get_running_loop()
-        for _ in range(count):
-            _, client = await loop.create_connection(lambda: Connection(self), host, int(port))
-            self._connections.append(client)
+        await self._load.connect([self._address], count, timeout_s=TIMEOUT_S)
 
     def close(self) -> None:
-        for connection in self._connections:
-            connection.close()
-
-    @property
-    def unanswered(self) -> int:
-        return sum(len(connection.waiting) for connection in self._connections)
-
-    def answered(self, due: float, now: float) -> None:
-        """Records the latency of a write."""
-        self._sample.due.append(due)
-        self._sample.latency.append(now - due)
-
-    def all_answered(self, connection: Connection) -> None:
-        """Sends the next write of a connection that waits for no reply."""
-        if self._is_closed_loop:
-            self._send_one(connection)
-
-    def lost(self, error: Exception | None) -> None:
-        self._failure = error or ConnectionError("the server has closed a connection")
+        self._load.close()
 
     def take_sample(self) -> Sample:
         """Returns the writes that were answered since the last call."""
-        sample, self._sample = self._sample, Sample(array("d"), array("d"))
-        return sample
+        return self._samples.take()
 
     @contextlib.asynccontextmanager
     async def closed(self) -> AsyncIterator[None]:
         """Keeps one write in progress on each connection, and waits for all replies at the end."""
-        self._is_closed_loop = True
-        for connection in self._connections:
-            self._send_one(connection)
-        try:
+        async with self._load.at_full_speed(iter(self._request, None)):
             yield
-        finally:
-            self._is_closed_loop = False
-            await self._wait_for_replies()
+        self._samples.check()
 
     @contextlib.asynccontextmanager
     async def steady(self, rate: float) -> AsyncIterator[None]:
         """Sends writes at a constant rate per second, and waits for all replies at the end."""
-        sending = asyncio.create_task(self._send_steadily(rate))
-        try:
+        async with self._load.at_rate(iter(self._request, None), rate):
             yield
-        finally:
-            sending.cancel()
-            await self._wait_for_replies()
-
-    async def _send_steadily(self, rate: float) -> None:
-        begun = time.perf_counter()
-        sent = 0
-        count = len(self._connections)
-        while True:
-            await asyncio.sleep(TICK_S)
-            due = int((time.perf_counter() - begun) * rate)
-            groups: list[list[int]] = [[] for _ in self._connections]
-            for number in range(sent, due):
-                groups[number % count].append(number)
-            for connection, numbers in zip(self._connections, groups, strict=True):
-                if numbers:
-                    requests = b"".join([self._request() for _ in numbers])
-                    connection.send(requests, [begun + n / rate for n in numbers])
-            sent = due
+        self._samples.check()
 
     async def fill(self) -> None:
         """Writes each key once."""
-        reader, writer = await asyncio.open_connection(*self._address.rsplit(":", 1))
-        requests = 0
-        for first in range(0, self._keys, KEYS_PER_REQUEST):
-            arguments: list[bytes] = []
-            for number in range(first, min(first + KEYS_PER_REQUEST, self._keys)):
-                arguments += (key_of(number), self._value)
-            writer.write(encode_command("MSET", *arguments))
-            await writer.drain()
-            requests += 1
-            if requests > REQUESTS_AHEAD:
-                assert await reader.readline() == b"+OK\r\n"
-        for _ in range(min(REQUESTS_AHEAD, requests)):
-            assert await reader.readline() == b"+OK\r\n"
-        writer.close()
+        await send_all(self._address, map(self._filling, range(0, self._keys, KEYS_PER_REQUEST)))
 
-    def _send_one(self, connection: Connection) -> None:
-        connection.send(self._request(), [time.perf_counter()])
+    def _filling(self, first: int) -> bytes:
+        numbers = range(first, min(first + KEYS_PER_REQUEST, self._keys))
+        return encode_command("MSET", *(word for n in numbers for word in (key_of(n), self._value)))
 
     def _request(self) -> bytes:
-        number = int(self._rng.random() * self._keys)
-        return b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%b\r\n" % (
-            number,
-            len(self._value),
-            self._value,
-        )
-
-    async def _wait_for_replies(self) -> None:
-        while self.unanswered:
-            if self._failure is not None:
-                raise self._failure
-            await asyncio.sleep(0.01)
+        return encode_command(b"SET", key_of(int(self._rng.random() * self._keys)), self._value)
 
 
 def run(main: Coroutine[object, object, None]) -> None:
