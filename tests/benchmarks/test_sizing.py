@@ -1,0 +1,11 @@
+"""The page on sizing agrees with the program behind it."""
+
+from pathlib import Path
+
+from benchmarks.sizing_formulas import typical_rows
+
+PAGE = Path(__file__).parents[2] / "docs/sizing.md"
+
+
+def test_typical_sizes_follow_from_the_formulas():
+    assert "\n".join(typical_rows()) in PAGE.read_text()
