@@ -29,6 +29,9 @@ nav:
   - Start: index.md
   - Operate:
       - Deployment: service.md
+      - Sizing and tuning: sizing.md
+      - The page and health checks: page.md
+      - Monitoring: monitoring.md
       - Security: security.md
       - TLS: tls.md
       - Users and permissions: users.md

@@ -166,3 +166,10 @@ def test_histogram_has_the_bounds_at_which_the_count_grows(call):
     assert call("LATENCY HISTOGRAM SET no") == [b"set", distribution]
     call("HELLO 3")
     assert call("LATENCY HISTOGRAM")[b"get"] == {b"calls": 1, b"histogram_usec": {64: 1}}
+
+
+def test_polling_displaces_no_slow_command(call):
+    call("CONFIG SET slowlog-log-slower-than 0")
+    call("QUORATE.STATUS")
+    call("QUORATE.METRICS")
+    assert not [line for line in logged(call) if line.startswith("QUORATE.")]

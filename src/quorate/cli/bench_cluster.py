@@ -25,12 +25,13 @@ from quorate.cli.bench_results import (
 from quorate.cli.bench_targets import Targets, check_room, find_targets
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.formatting import format_bytes, format_duration
+from quorate.cli.formatting import format_bytes
 from quorate.cli.shell_text import escape
 from quorate.runtime.access import Access
 from quorate.runtime.ask import NoAnswerError
 from quorate.runtime.bench.load import Load
 from quorate.runtime.bench.stopwatch import Stopwatch
+from quorate.runtime.durations import format_duration
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _OTHER_FILES = 64

@@ -5,6 +5,8 @@ connections only collect their answered slots, and the driver brings those of a 
 one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
+from typing import Final
+
 from quorate.kv.definition import Command
 from quorate.node.commands import COMMANDS
 from quorate.node.connection import Answers, Slot
@@ -13,6 +15,9 @@ from quorate.node.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitors import Monitors
 from quorate.node.slow_log import SlowLog
 from quorate.raft.ready import LogWrite
+
+_POLLED: Final = frozenset({"quorate.ask", "quorate.metrics", "quorate.status"})
+"""Pages and Prometheus send these all the time; in the slow log they would displace the others."""
 
 
 class Meter:
@@ -80,7 +85,8 @@ class Meter:
         self._histogram(slot.command).add(duration_us, requests)
         if self.events.threshold_ms:
             self.events.note(COMMAND, duration_us=duration_us, date_us=self.date_us(now))
-        if 0 <= self.slow_log.threshold_us <= duration_us and slot.words is not None:
+        is_slow = 0 <= self.slow_log.threshold_us <= duration_us
+        if is_slow and slot.words is not None and slot.command.name not in _POLLED:
             self.slow_log.add(
                 slot.words, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
             )
