@@ -7,7 +7,7 @@ from tests.cli.fake_servers import fake_servers, member, status
 from tests.cli.running import error_of, quorate
 
 from quorate.cli.errors import ExitStatus
-from quorate.cli.member import was_heard_between
+from quorate.cli.member_steps import was_heard_between
 
 
 @pytest.mark.parametrize("command", ["add", "rejoin"])

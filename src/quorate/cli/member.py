@@ -10,20 +10,15 @@ import click
 import msgspec
 
 from quorate.clerk.addresses import check_advertised_address, clean_address
-from quorate.cli.cluster_options import cluster_options, with_advice
+from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.leader_client import LeaderClient, member_of
+from quorate.cli.member_steps import add_member, check_new_node, rejoin_member, remove_member
 from quorate.cli.parameters import NodeNumber, Seconds, show_help_without_command
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.access import Access
-from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 
-_START_EMPTY = "start it with `--join` and an empty data directory"
-_ONLY_DEFAULT = (
-    "A new node knows only the user `default`, with the password that it was started with: run "
-    "this command with that login"
-)
 _RESTART_GRACE_S = 3.0
 """How long to wait for nodes that were just started."""
 _CLEAR_LINE = "\r\x1b[K"
@@ -149,8 +144,9 @@ async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
     Start the node with `quorate serve --join`, and give its client address here. It copies the log
     from the leader, and becomes a voter when it has caught up.
     """
-    new = await _new_node(server, leader)
-    known = member_of(await _add(leader, new, learner=learner), new.id)
+    new = await check_new_node(server, leader, _show_waiting)
+    status = await add_member(leader, new, learner=learner, watch=_show_progress(new.id))
+    known = member_of(status, new.id)
     # A node that was a voter before stays one, even with --learner.
     return f"node {new.id} is a {'voter' if known is not None and known.votes else 'learner'}"
 
@@ -175,7 +171,7 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
         )
     if not force:
         await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
-    await _remove(leader, node, force=force)
+    await remove_member(leader, node, force=force)
     return f"node {node} is no longer a member: stop it if it is running"
 
 
@@ -204,19 +200,8 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
     client address here. The old member is removed and the new one is added, which copies all data
     from the leader.
     """
-    new = await _new_node(server, leader)
-    former = member_of(await leader.status(), new.id)
-    replaces = former is not None and former.data_id != new.data_id
-    if replaces:
-        if not force:
-            await _check_is_stopped(leader, new)
-        await _remove(leader, new.id, force=False, new_data_id=new.data_id)
-    # The new member gets the old one's role. If an earlier attempt has removed the old member, its
-    # role is not known, and the new one becomes a voter.
-    learner = former is not None and not former.votes and not former.is_promoting
-    await _add(leader, new, learner=learner)
-    role = "learner" if learner else "voter"
-    return f"node {new.id} is a {role}{' again' if replaces else ''}"
+    new = await check_new_node(server, leader, _show_waiting)
+    return await rejoin_member(leader, new, force=force, watch=_show_progress(new.id))
 
 
 @member.command()
@@ -281,38 +266,8 @@ def _has_latest_level(status: NodeStatus) -> bool:
     return all(status.level >= (member.latest_level or 1) for member in status.members)
 
 
-async def _add(leader: LeaderClient, new: NodeStatus, *, learner: bool) -> NodeStatus:
-    """Makes a node a member; returns the first status of the leader that shows it as one."""
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, new.id)
-        is_in = known is not None and known.data_id == new.data_id and (learner or known.votes)
-        return is_in and status.configuration_is_committed
-
-    words: list[str | int] = ["ADD", new.id, new.peer_address, new.client_address, new.data_id]
-    return await leader.order(
-        words + (["LEARNER"] if learner else []), is_done, _show_progress(new.id)
-    )
-
-
-async def _remove(leader: LeaderClient, node: int, *, force: bool, new_data_id: str = "") -> None:
-    """Removes a member.
-
-    Args:
-        leader: the cluster's leader.
-        node: the member's id.
-        force: whether to remove it even if the others have no majority that can be reached.
-        new_data_id: the data id of the node that replaces the member, if there is one. If it is a
-            member already, an earlier attempt has removed the old one.
-    """
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, node)
-        is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
-        return is_gone and status.configuration_is_committed
-
-    words: list[str | int] = ["REMOVE", node]
-    await leader.order(words + (["FORCE"] if force else []), is_done)
+def _show_waiting(complaint: str) -> None:
+    click.echo(f"waiting: {complaint}", err=True)
 
 
 def _show_progress(node: int) -> Callable[[NodeStatus], None]:
@@ -354,121 +309,3 @@ def _has_majority_without(status: NodeStatus, node: int) -> bool:
     others = [member for member in status.members if member.votes and member.id != node]
     in_touch = [member for member in others if member.is_in_touch or member.id == status.id]
     return len(in_touch) > len(others) // 2
-
-
-# --------------------------------------------------------------------- checks of a new node
-
-
-async def _new_node(server: str, leader: LeaderClient) -> NodeStatus:
-    """Returns the status of the node that is to become a member, once it has been checked.
-
-    A node that already has a log is refused even if its cluster id is the same. If its log ended
-    with the same index and term as the leader's, Raft would take the two for the same log.
-    """
-    new = await _wait_for_node(server, leader)
-    # The leader is asked after the node, so it knows of any change that has made the node a member.
-    status = await leader.status()
-    if new.cluster_id != status.cluster_id:
-        raise CommandFailure(
-            f"node {new.id} at {server} belongs to cluster {new.cluster_id}, not to "
-            f"{status.cluster_id}: {_START_EMPTY}"
-        )
-    known = member_of(status, new.id)
-    is_member = known is not None and known.data_id == new.data_id
-    if (new.members or new.last_index > 0) and not is_member:
-        raise CommandFailure(
-            f"node {new.id} at {server} already has data: it belonged to another cluster with the "
-            "same id, was removed from the cluster, or was being added when the leader failed; "
-            f"{_START_EMPTY}"
-        )
-    _check_addresses(new, status)
-    return new
-
-
-async def _wait_for_node(server: str, leader: LeaderClient) -> NodeStatus:
-    """Waits until the node at this address answers; the user may still have to start it."""
-    complaint, has_told = "", False
-    while True:
-        try:
-            return await leader.read_status_of(server)
-        except AccessRefusedError as error:
-            raise CommandFailure(with_advice(error)) from error
-        except NoAnswerError as error:
-            is_late = isinstance(error.__cause__, TimeoutError)
-            if isinstance(error, UncheckedLoginError) and not is_late:
-                raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
-            # The last attempts have little time. If they time out, that says nothing new.
-            if not complaint or not is_late:
-                complaint = f"{error}: start the node there with `quorate serve --join`"
-        if not has_told and leader.has_waited:
-            click.echo(f"waiting: {complaint}", err=True)
-            has_told = True
-        await leader.pause(complaint)
-
-
-def _check_addresses(new: NodeStatus, status: NodeStatus) -> None:
-    """Refuses addresses that the leader would refuse.
-
-    `rejoin` has to know that before it removes the old member.
-    """
-    own = {new.client_address, new.peer_address}
-    for address in sorted(own):
-        try:
-            check_advertised_address(address)
-        except ValueError as error:
-            raise CommandFailure(f"node {new.id}: {error}", ExitStatus.NOT_EXECUTED) from error
-    for other in status.members:
-        shared = own & {other.client_address, other.peer_address}
-        if other.id != new.id and shared:
-            raise CommandFailure(
-                f"node {new.id} has the address {shared.pop()}, which belongs to member "
-                f"{other.id}: each node needs its own addresses",
-                ExitStatus.NOT_EXECUTED,
-            )
-
-
-async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
-    """Checks that the member that `new` is to replace is not running.
-
-    The member is asked itself. It may be out of reach from here, so the leader's status counts too.
-    But the leader reports a member as in touch for a moment after its process has ended; so the
-    member counts as running only if the leader hears from it again.
-
-    Raises:
-        CommandFailure: the member is running, so `new` was probably started with a wrong id.
-    """
-    before: NodeStatus | None = None
-    present = member_of(await leader.status(), new.id)
-    answer = None
-    if present is not None and present.client_address:
-        answer = await leader.status_of(present.client_address)
-    while True:
-        status = await leader.status()
-        former = member_of(status, new.id)
-        if former is None or former.data_id == new.data_id:
-            return
-        answers = answer is not None and answer.data_id == former.data_id
-        if former.is_in_touch is False and not answers:
-            return
-        leads_itself = former.silent_ms is None
-        if answers or leads_itself or was_heard_between(new.id, before, status):
-            raise CommandFailure(
-                f"member {new.id} is running at {former.client_address} with other data. To "
-                "replace it, stop it first, or use --force. If the id is wrong, start the node at "
-                f"{new.client_address} with another --id and an empty data directory"
-            )
-        before = status
-        await leader.pause(
-            f"cannot tell whether the old member {new.id} is running: try again, or use --force if "
-            "you know that it has stopped"
-        )
-
-
-def was_heard_between(node: int, before: NodeStatus | None, now: NodeStatus) -> bool:
-    """Whether the leader has heard from a member between two of the leader's statuses."""
-    if before is None or (before.id, before.term) != (now.id, now.term):
-        return False  # a new leader counts the silence from its election on
-    was, present = member_of(before, node), member_of(now, node)
-    if was is None or was.silent_ms is None or present is None or present.silent_ms is None:
-        return False
-    return present.silent_ms <= was.silent_ms
