@@ -68,8 +68,8 @@ def test_no_module_reads_the_wall_clock():
     read = {(name, what) for name, what in clocks_read() if what not in {*OTHER_CLOCKS, "sleep"}}
     assert read == {
         # For the lines of a log, and for the time at which a torture began.
-        *{("cli/serve.py", "gmtime"), ("testing/torture/command.py", "from datetime")},
-        *{("runtime/background_output.py", what) for what in ("time", "from datetime")},
+        *{("runtime/background_output.py", "time"), ("runtime/log_lines.py", "from datetime")},
+        ("testing/torture/command.py", "from datetime"),
         # For the dates of certificates.
         *{
             (f"runtime/{name}.py", "from datetime")

@@ -32,6 +32,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     listen_http: _Texts = None
     members: _Texts = None
     join: _Texts = None
+    rejoin: bool | None = None
     insecure: bool | None = None
     tls_dir: str | None = None
     tls_ca: str | None = None
@@ -48,6 +49,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     max_key_bytes: int | None = None
     max_value_bytes: int | None = None
     max_raft_state: int | str | None = None
+    log_format: str | None = None
     preview_level: bool | None = None
     enable_debug_command: bool | None = None
 

@@ -1,10 +1,8 @@
 """`quorate serve`: runs one node."""
 
-import logging
 import os
 import select
 import signal
-import sys
 import threading
 import time
 from pathlib import Path
@@ -14,14 +12,15 @@ import msgspec
 
 from quorate.cli.config_file import use_config_file
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
 from quorate.cli.parameters import NodeNumber, Seconds, Size, WholeNumber
+from quorate.cli.rejoining import run_rejoining
 from quorate.cli.serve_options import ConfigError, ServeOptions, server_config
 from quorate.kv.keyspace import LARGEST_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.runtime.background_output import write_output_in_background
 from quorate.runtime.environment import ServerEnvironment
 from quorate.runtime.listening import CannotListenError
 from quorate.runtime.server import ServerConfig, StartError, run_server
@@ -118,6 +117,14 @@ _STOP_MARGIN_S = 6.0
     help="Join an existing cluster, if the data directory is empty; otherwise this has no effect. "
     "Give the client address of one of its nodes; may be repeated. Then run `quorate member add` "
     "to make this node a member.",
+)
+@click.option(
+    "--rejoin",
+    is_flag=True,
+    envvar="QUORATE_REJOIN",
+    help="With --initialize: if the data directory is empty and the cluster exists, take this "
+    "node's place in it again, as `quorate member rejoin` does. A new cluster then begins only "
+    "when all its members run.",
 )
 @click.option(
     "--tls-dir",
@@ -236,6 +243,15 @@ _STOP_MARGIN_S = 6.0
     "KiB, MiB or GiB. With `never`, the node takes snapshots only on request.",
 )
 @click.option(
+    "--log-format",
+    type=click.Choice(list(LOG_FORMATS)),
+    default="text",
+    envvar=LOG_FORMAT_VARIABLE,
+    is_eager=True,
+    callback=use_log_format,
+    help="The form of the lines on standard error: plain text, or one JSON object each.",
+)
+@click.option(
     "--preview-level",
     is_flag=True,
     envvar="QUORATE_PREVIEW_LEVEL",
@@ -256,7 +272,9 @@ _STOP_MARGIN_S = 6.0
     "started it.",
 )
 @click.pass_context
-def serve(ctx: click.Context, /, *, stop_with_stdin: bool, **_: object) -> None:
+def serve(
+    ctx: click.Context, /, *, log_format: str, rejoin: bool, stop_with_stdin: bool, **_: object
+) -> None:
     """Runs one node until SIGTERM or Ctrl-C.
 
     Every option can also be set by an environment variable: QUORATE_ and its name, such as
@@ -264,17 +282,17 @@ def serve(ctx: click.Context, /, *, stop_with_stdin: bool, **_: object) -> None:
     --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
     variables, and these override the file.
     """
-    write_output_in_background()
+    start_log(log_format)
     config = _config_of(ctx)
-    _log_to_stderr()
     if stop_with_stdin:
         timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
         stopper = threading.Thread(
             target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
         )
         stopper.start()
+    run = run_rejoining if rejoin else run_server
     try:
-        run_server(config, ctx.ensure_object(ServerEnvironment))
+        run(config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,
         CertificateError,
@@ -290,16 +308,6 @@ def _config_of(ctx: click.Context) -> ServerConfig:
         return server_config(msgspec.convert(ctx.params, ServeOptions))
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
-
-
-def _log_to_stderr() -> None:
-    formatter = logging.Formatter(
-        "%(asctime)s.%(msecs)03dZ %(levelname)s %(message)s", datefmt="%Y-%m-%dT%H:%M:%S"
-    )
-    formatter.converter = time.gmtime
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(formatter)
-    logging.basicConfig(level=logging.INFO, handlers=[handler])
 
 
 def _stop_when_stdin_closes(timeout_s: float) -> None:

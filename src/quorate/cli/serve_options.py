@@ -54,6 +54,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     members: tuple[str, ...]
     initialize: str | None
     join: tuple[str, ...]
+    rejoin: bool
     insecure: bool
     tls_dir: str | None
     tls_ca: str | None
@@ -91,6 +92,11 @@ def server_config(options: ServeOptions) -> ServerConfig:
         )
     if options.initialize is not None:
         check_new_cluster(options.initialize, members)
+    elif options.rejoin:
+        raise ConfigError(
+            "--rejoin needs the cluster's id and its members: give --initialize and a --member for "
+            "each, or remove --rejoin"
+        )
     join = tuple(_read_addresses(options.join, "--join"))
     client, peer = _own_addresses(options, members)
     if client == peer:

@@ -16,8 +16,9 @@ import sys
 import threading
 import time
 from collections import deque
-from datetime import UTC, datetime
 from typing import NamedTuple, TextIO
+
+from quorate.runtime.log_lines import LineFormat, format_time, text_line
 
 MAX_WAITING_BYTES = 1024 * 1024
 """The size of the buffer of each output."""
@@ -27,15 +28,18 @@ RETRY_OUTPUT_S = 1.0
 """After an error, writing is retried after this time, or with the next line."""
 
 
-def write_output_in_background(*, exit_flush_s: float | None = EXIT_FLUSH_S) -> None:
+def write_output_in_background(
+    *, exit_flush_s: float | None = EXIT_FLUSH_S, line_format: LineFormat = text_line
+) -> None:
     """Has all further writes to `sys.stdout` and `sys.stderr` return at once.
 
     Args:
         exit_flush_s: how long the process waits at its end until all is written; None for no limit.
+        line_format: of the notice that lines were lost.
     """
-    stdout, stderr = BackgroundOutput(sys.stdout.fileno()), None
+    stdout, stderr = BackgroundOutput(sys.stdout.fileno(), line_format), None
     if not os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno()):
-        stderr = BackgroundOutput(sys.stderr.fileno())
+        stderr = BackgroundOutput(sys.stderr.fileno(), line_format)
     for output in (stdout, stderr):
         if output is not None:
             atexit.register(output.finish, exit_flush_s)
@@ -66,16 +70,12 @@ class _Gap(NamedTuple):
         lines = max(1, piece.data.count(b"\n"))
         return _Gap(self.lines + lines, self.first_s, piece.time_s)
 
-    def notice(self) -> bytes:
-        first, last = _shown(self.first_s), _shown(self.last_s)
-        return (
-            f"{_shown(time.time())} WARNING {self.lines} lines were lost here, from {first} to "
-            f"{last}: this output took nothing more\n"
-        ).encode()
-
-
-def _shown(time_s: float) -> str:
-    return datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+    def notice(self, line_format: LineFormat) -> bytes:
+        message = (
+            f"{self.lines} lines were lost here, from {format_time(self.first_s)} to "
+            f"{format_time(self.last_s)}: this output took nothing more"
+        )
+        return f"{line_format(time.time(), 'WARNING', message)}\n".encode()
 
 
 class BackgroundOutput(io.BufferedIOBase):
@@ -86,10 +86,12 @@ class BackgroundOutput(io.BufferedIOBase):
 
     Args:
         descriptor: the open file, which the caller has to close.
+        line_format: of the notice that lines were lost.
     """
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, line_format: LineFormat = text_line) -> None:
         self._descriptor = descriptor
+        self._line_format = line_format
         # Its lock is re-entrant, because a destructor may write a warning at any point.
         self._changed = threading.Condition()
         self._waiting: deque[_Piece] = deque()
@@ -156,7 +158,7 @@ class BackgroundOutput(io.BufferedIOBase):
             self._changed.wait_for(self._has_work)
             self._is_writing = True
             if self._gap is not None:
-                notice, self._gap = self._gap.notice(), None
+                notice, self._gap = self._gap.notice(self._line_format), None
                 return notice
             return self._take().data
 

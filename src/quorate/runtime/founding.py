@@ -10,6 +10,9 @@ members know that the cluster exists, if one of them runs:
    stand for election before all have answered or `PATIENCE_S` is over.
 3. Members that start still later refuse such a node (`wire.peer_hello`).
 
+With `quorate serve --rejoin`, step 2 has no time limit: a cluster begins only if all members are
+without data.
+
 A member that refuses this node's password or TLS may know that the cluster exists. In step 1 that
 ends the start; in step 2 the node waits until that member answers or has stopped.
 
@@ -18,15 +21,22 @@ A node that is to join an existing cluster asks as long as it takes: the cluster
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Sequence
 
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.access import Access
-from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError, read_status
+from quorate.runtime.ask import (
+    AccessRefusedError,
+    NoAnswerError,
+    UncheckedLoginError,
+    ask_statuses,
+    read_status,
+)
 from quorate.runtime.environment import ServerEnvironment
 from quorate.storage.errors import NoDataError
-from quorate.storage.identity import has_identity
+from quorate.storage.identity import Identity, has_identity
 
 PATIENCE_S = 10.0
 """How long the first election of a cluster waits for members that do not answer."""
@@ -72,13 +82,13 @@ async def why_not_new(
         node: this node, which has no data.
         members: the members of the new cluster.
         data_id: of this node's directory; empty if there is none yet.
-        patience_s: for how long members that do not answer are asked again.
+        patience_s: for how long members that do not answer are asked again; may be infinite.
         access: returns how to log in at the members.
     """
     silent = [member.client_address for member in members if member.id != node]
     now = asyncio.get_running_loop().time
     began_at = now()
-    has_logged = not patience_s
+    log_at = began_at + _LOG_WAIT_AFTER_S
     refusals: dict[str, str] = {}
     while True:
         # Decided before asking: this machine may stand still until the others have started.
@@ -91,7 +101,7 @@ async def why_not_new(
                 (own,) = (member for member in members if member.id == node)
                 return _reason(status, own, command)
         silent = [server for server, status in zip(silent, statuses, strict=True) if not status]
-        if not silent:
+        if not silent or (math.isinf(patience_s) and _has_begun_with(data_id, statuses)):
             return None
         if refusals:
             doubt = _doubt(cluster_id, refusals)
@@ -103,14 +113,9 @@ async def why_not_new(
             continue
         if is_last:
             break
-        if not has_logged and now() >= began_at + _LOG_WAIT_AFTER_S:
-            has_logged = True
-            log.info(
-                "the first election of cluster %s waits for %s, %g s at most",
-                cluster_id,
-                ", ".join(silent),
-                patience_s,
-            )
+        if now() >= log_at:
+            log_at = now() + _REPEAT_WARNING_S
+            _log_wait(cluster_id, silent, patience_s)
         await asyncio.sleep(_ASK_MEMBERS_EVERY_S)
     if patience_s:
         log.warning(
@@ -119,6 +124,50 @@ async def why_not_new(
             ", ".join(silent),
         )
     return None
+
+
+async def why_not_member(identity: Identity, access: Callable[[], Access]) -> str | None:
+    """Waits until the first leader lists this node's directory; returns why it lists another one.
+
+    A node may lose its directory after the other members have met it, and before the first
+    election. They refuse its new directory, but their status shows the old one only afterwards.
+    """
+    servers = [member.client_address for member in identity.members if member.id != identity.node]
+    (own,) = (member for member in identity.members if member.id == identity.node)
+    while True:
+        statuses = await ask_statuses(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access())
+        if _has_begun_with(identity.data_id, statuses):
+            return None
+        for status in filter(None, statuses):
+            command = _command_to_admit(status, identity.cluster_id, own.id, identity.data_id)
+            if command is not None:
+                return _reason(status, own, command)
+        await asyncio.sleep(_ASK_CLUSTER_EVERY_S)
+
+
+async def is_unknown_to_cluster(
+    cluster_id: str, node: NodeId, servers: Sequence[str], *, data_id: str, access: Access
+) -> bool:
+    """Asks the other members once; tells whether the cluster exists without this directory."""
+    statuses = await ask_statuses(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+    return any(_command_to_admit(one, cluster_id, node, data_id) for one in filter(None, statuses))
+
+
+def _has_begun_with(data_id: str, statuses: Sequence[NodeStatus | None]) -> bool:
+    """Whether a leader has made this directory a member, so that there is nothing to wait for."""
+    members = [member for status in filter(None, statuses) for member in status.members]
+    return any(member.data_id == data_id for member in members)
+
+
+def _log_wait(cluster_id: str, silent: Sequence[str], patience_s: float) -> None:
+    limit = (
+        ": with --rejoin, a cluster begins only when all its members run"
+        if math.isinf(patience_s)
+        else f", {patience_s:g} s at most"
+    )
+    log.info(
+        "the first election of cluster %s waits for %s%s", cluster_id, ", ".join(silent), limit
+    )
 
 
 async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> NodeStatus | None:
