@@ -1,0 +1,40 @@
+# In the root of the checkout: docker build --file deploy/Dockerfile --tag quorate .
+
+# Debian with Python 3.11 or later, and its headers.
+ARG BASE=python:3.11-slim-bookworm
+
+FROM ${BASE} AS build
+# 0 builds in seconds instead of minutes, and gives a slower server.
+ARG QUORATE_COMPILE=1
+RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
+        apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev; \
+    fi
+WORKDIR /source
+COPY LICENSE README.md constraints.txt pyproject.toml setup.py ./
+COPY src src
+RUN python3 -m venv /usr/local/lib/quorate \
+    && /usr/local/lib/quorate/bin/pip install --no-cache-dir --constraint constraints.txt . \
+    && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools
+
+FROM ${BASE}
+COPY --from=build /usr/local/lib/quorate /usr/local/lib/quorate
+RUN ln -s /usr/local/lib/quorate/bin/quorate /usr/local/bin/quorate \
+    && groupadd --gid 10001 quorate \
+    && useradd --uid 10001 --gid quorate --no-log-init --home-dir /var/lib/quorate \
+        --shell /usr/sbin/nologin quorate \
+    && install --directory --owner quorate --group quorate --mode 700 /var/lib/quorate
+# A number, so that Kubernetes can tell that it is not root.
+USER 10001:10001
+# A node listens on all addresses: its own name may not resolve yet, or may lead to its host.
+ENV QUORATE_DATA_DIR=/var/lib/quorate \
+    QUORATE_LISTEN_CLIENT=0.0.0.0:7001 \
+    QUORATE_LISTEN_PEER=0.0.0.0:8001 \
+    QUORATE_LISTEN_HTTP=0.0.0.0:9001
+VOLUME /var/lib/quorate
+EXPOSE 7001 8001 9001
+# Not /readyz: a node without a majority must neither be restarted nor hidden from the other nodes.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=5m \
+    CMD ["python3", "-I", "-S", "-c", "import http.client as h, sys; c = h.HTTPConnection('127.0.0.1', 9001); c.request('GET', '/livez'); r = c.getresponse(); print(r.read().decode()); sys.exit(r.status != 200)"]
+# No shell stands between the engine and the node, which stops in order at SIGTERM.
+ENTRYPOINT ["quorate"]
+CMD ["serve"]

@@ -1,0 +1,31 @@
+# Three nodes with TLS and a password. In this folder, after `quorate cert cluster`:
+# kubectl apply --kustomize .
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: quorate
+resources:
+  - namespace.yaml
+  - services.yaml
+  - statefulset.yaml
+  - disruption-budget.yaml
+images:
+  - name: quorate
+    newName: registry.example.com/quorate  # where you have pushed the image
+    newTag: 0.1.0
+configMapGenerator:
+  - name: quorate
+    files:
+      - quorate.toml
+secretGenerator:
+  - name: quorate-tls
+    options:
+      disableNameSuffixHash: true  # running nodes read renewed certificates: no restart
+    files:  # not ca.key
+      - tls/admin-password
+      - tls/ca.crt
+      - tls/node-1.crt
+      - tls/node-1.key
+      - tls/node-2.crt
+      - tls/node-2.key
+      - tls/node-3.crt
+      - tls/node-3.key

@@ -1,0 +1,112 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: quorate
+spec:
+  serviceName: nodes
+  replicas: 3  # as many as quorate.toml has members
+  ordinals:
+    start: 1  # pod quorate-1 is node 1
+  podManagementPolicy: Parallel  # no node is ready before the others run
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: quorate
+    spec:
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: quorate
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: quorate
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 15
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: quorate
+          image: quorate
+          args:
+            - serve
+            - --config=/etc/quorate-config/quorate.toml
+            - --initialize=my-cluster
+            - --admin-password-file=/etc/quorate/admin-password
+            - --log-format=json
+          env:
+            - name: QUORATE_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            - name: QUORATE_TLS_DIR
+              value: /etc/quorate
+            # For commands such as `kubectl exec quorate-1 -- quorate status`.
+            - name: QUORATE_SERVERS
+              value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
+            - name: QUORATE_PASSWORD_FILE
+              value: /etc/quorate/admin-password
+          ports:
+            - {name: client, containerPort: 7001}
+            - {name: peer, containerPort: 8001}
+            - {name: http, containerPort: 9001}
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources:  # no limit on the processor: a throttled leader misses its heartbeats
+            requests: {cpu: 500m, memory: 1Gi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/quorate}
+            - {name: tls, mountPath: /etc/quorate, readOnly: true}
+            - {name: config, mountPath: /etc/quorate-config, readOnly: true}
+      volumes:
+        - name: tls
+          secret:
+            secretName: quorate-tls
+            defaultMode: 288  # 0440
+        - name: config
+          configMap:
+            name: quorate
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 10Gi

@@ -1,0 +1,63 @@
+"""The files in `deploy/`, judged by the schemas and checkers of the programs that read them."""
+
+import shutil
+import subprocess
+import sys
+import tomllib
+
+import kubernetes_validate
+import pytest
+import yaml
+from tests.deploy.deployments import DEPLOY, image_instruction, manifest
+
+
+def resources():
+    for name in manifest("kustomization.yaml")["resources"]:
+        yield from yaml.safe_load_all((DEPLOY / "kubernetes" / name).read_text())
+
+
+@pytest.mark.long
+def test_manifests_fit_the_schema():
+    for resource in resources():
+        kubernetes_validate.validate(resource, "1.34", strict=True)
+
+
+def test_selectors_find_the_pods():
+    spec = manifest("statefulset.yaml")["spec"]
+    labels = spec["template"]["metadata"]["labels"]
+    for resource in resources():
+        if resource["kind"] != "Namespace":
+            selector = resource["spec"]["selector"]
+            assert selector.get("matchLabels", selector) == labels
+
+
+def test_pods_find_each_other_before_they_are_ready():
+    spec = manifest("statefulset.yaml")["spec"]
+    (service,) = (each for each in resources() if each["metadata"]["name"] == spec["serviceName"])
+    assert service["spec"]["clusterIP"] == "None"
+    assert service["spec"]["publishNotReadyAddresses"]
+    assert spec["podManagementPolicy"] == "Parallel"
+
+
+def test_pods_run_as_the_user_of_the_image():
+    context = manifest("statefulset.yaml")["spec"]["template"]["spec"]["securityContext"]
+    assert image_instruction("USER") == f"{context['runAsUser']}:{context['fsGroup']}"
+
+
+def test_image_has_the_present_version():
+    (image,) = manifest("kustomization.yaml")["images"]
+    project = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())["project"]
+    assert image["newTag"] == project["version"]
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="there is no systemd-analyze")
+def test_unit_is_valid_and_hardened(tmp_path):
+    unit = tmp_path / "quorate@1.service"
+    text = (DEPLOY / "systemd/quorate@.service").read_text()
+    unit.write_text(text.replace("/usr/local/bin/quorate", sys.executable))  # it has to exist
+    for check in (["verify"], ["security", "--offline=true", "--threshold=15"]):
+        done = subprocess.run(
+            ["systemd-analyze", *check, unit], capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert unit.name not in done.stderr
