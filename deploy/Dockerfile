@@ -12,9 +12,12 @@ RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
 WORKDIR /source
 COPY LICENSE README.md constraints.txt pyproject.toml setup.py ./
 COPY src src
+# The byte code does not depend on the times of files, which some builders round.
 RUN python3 -m venv /usr/local/lib/quorate \
-    && /usr/local/lib/quorate/bin/pip install --no-cache-dir --constraint constraints.txt . \
-    && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools
+    && /usr/local/lib/quorate/bin/pip install --no-cache-dir --no-compile \
+        --constraint constraints.txt . \
+    && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools \
+    && python3 -m compileall -q --invalidation-mode unchecked-hash /usr/local/lib/quorate/lib
 
 FROM ${BASE}
 COPY --from=build /usr/local/lib/quorate /usr/local/lib/quorate
