@@ -29,6 +29,7 @@ nav:
   - Start: index.md
   - Operate:
       - Deployment: service.md
+      - Containers: containers.md
       - Sizing and tuning: sizing.md
       - The page and health checks: page.md
       - Monitoring: monitoring.md

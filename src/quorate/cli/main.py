@@ -10,6 +10,7 @@ from click.core import ParameterSource
 
 from quorate.cli.environment import unknown_variables, variables_of
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.log_format import anticipate_log_format
 from quorate.cli.parameters import show_help_without_command
 from quorate.cli.streams import prepare_streams
 from quorate.compilation import BUILD
@@ -98,6 +99,7 @@ def main(context_object: object = None) -> NoReturn:
         context_object: the object of click's context; `serve` expects a server's surroundings.
     """
     prepare_streams()
+    anticipate_log_format(sys.argv[1:], os.environ)
     if not __debug__:
         _fail(
             "Python runs with assertions off, but they protect the data: remove the option -O and "

@@ -11,8 +11,8 @@ from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.leader_client import LeaderClient, member_of
 from quorate.node.status import NodeStatus
 from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
+from quorate.runtime.new_member import why_not_addable
 
-_START_EMPTY = "start it with `--join` and an empty data directory"
 _ONLY_DEFAULT = (
     "A new node knows only the user `default`, with the password that it was started with: run "
     "this command with that login"
@@ -89,27 +89,13 @@ async def check_new_node(
 ) -> NodeStatus:
     """Returns the status of the node that is to become a member, once it has been checked.
 
-    A node that already has a log is refused even if its cluster id is the same. If its log ended
-    with the same index and term as the leader's, Raft would take the two for the same log.
-
     `on_wait` is called once, with the reason, if the node does not answer soon.
     """
     new = await _wait_for_node(server, leader, on_wait)
     # The leader is asked after the node, so it knows of any change that has made the node a member.
     status = await leader.status()
-    if new.cluster_id != status.cluster_id:
-        raise CommandFailure(
-            f"node {new.id} at {server} belongs to cluster {new.cluster_id}, not to "
-            f"{status.cluster_id}: {_START_EMPTY}"
-        )
-    known = member_of(status, new.id)
-    is_member = known is not None and known.data_id == new.data_id
-    if (new.members or new.last_index > 0) and not is_member:
-        raise CommandFailure(
-            f"node {new.id} at {server} already has data: it belonged to another cluster with the "
-            "same id, was removed from the cluster, or was being added when the leader failed; "
-            f"{_START_EMPTY}"
-        )
+    if problem := why_not_addable(new, server, status):
+        raise CommandFailure(problem)
     _check_addresses(new, status)
     return new
 

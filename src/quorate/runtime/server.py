@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import random
 import secrets
@@ -34,6 +35,7 @@ from quorate.runtime.founding import (
     PATIENCE_S,
     cluster_to_join,
     has_data,
+    why_not_member,
     why_not_new,
 )
 from quorate.runtime.free_space import free_bytes
@@ -87,6 +89,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         initialize: the id of a new cluster, of which this node is made a member if it has no data.
         join: client addresses of nodes of an existing cluster, `HOST:PORT`. This node is made one
             of that cluster if it has no data.
+        rejoins: a new cluster begins only with all members, and the server ends with `StartError`
+            whenever the cluster turns out to exist without it. `cli.rejoining` does the rest.
         settings: limits and timeouts.
         tls: None for plain text.
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
@@ -102,9 +106,16 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     members: tuple[Member, ...] = ()
     initialize: str | None = None
     join: tuple[str, ...] = ()
+    rejoins: bool = False
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""
+
+    @property
+    def segment_size(self) -> int:
+        """Bytes of each new segment of the log."""
+        bound = self.settings.snapshots.max_raft_state
+        return DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
 
 
 class StartError(Exception):
@@ -282,7 +293,7 @@ async def _run(
             _log_start(info, identity.node)
             driver.start()
             if is_founding:
-                await _found(driver, identity, partial(_access, config, tls), stop)
+                await _found(config, driver, identity, partial(_access, config, tls), stop)
             await stop.wait()
     await _leave(driver, stop, timeout_s=config.settings.stop_timeout_s)
     driver.stop()
@@ -409,7 +420,11 @@ def _log_start(info: NodeInfo, node: NodeId) -> None:
 
 
 async def _found(
-    driver: Driver, identity: Identity, access: Callable[[], Access], stop: _Stop
+    config: ServerConfig,
+    driver: Driver,
+    identity: Identity,
+    access: Callable[[], Access],
+    stop: _Stop,
 ) -> None:
     """Lets a node without data stand for election once the cluster is known to be new."""
     asking = asyncio.create_task(
@@ -418,15 +433,17 @@ async def _found(
             identity.node,
             identity.members,
             data_id=identity.data_id,
-            patience_s=PATIENCE_S,
+            patience_s=math.inf if config.rejoins else PATIENCE_S,
             access=access,
         )
     )
     reason = await _unless_stopped(asking, stop)
+    if reason is None:
+        driver.allow_candidacy(is_allowed=True)
+    if reason is None and config.rejoins:
+        reason = await _unless_stopped(asyncio.create_task(why_not_member(identity, access)), stop)
     if reason is not None:
         stop.fail(StartError(reason))
-    else:
-        driver.allow_candidacy(is_allowed=True)
 
 
 async def _unless_stopped(task: asyncio.Task[ResultT], stop: _Stop) -> ResultT | None:
@@ -481,8 +498,6 @@ async def _check_is_new(
 
 
 async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, stop: _Stop) -> Store:
-    bound = config.settings.snapshots.max_raft_state
-    segment_size = DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
     if not has_identity(disk) and (config.initialize is not None or config.join):
         cluster_id = config.initialize or await _cluster_to_join(config, tls, stop)
         if tls is not None:
@@ -493,14 +508,14 @@ async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, sto
             node=config.node,
             data_id=secrets.token_hex(16),
             members=config.members if config.initialize is not None else (),
-            segment_size=segment_size,
+            segment_size=config.segment_size,
         )
     # Checked first, because opening the store writes: it counts the start.
     identity = load_identity(disk)
     _check_identity(config, identity)
     if tls is not None:
         tls.set_cluster(identity.cluster_id)
-    return Store.open(disk, segment_size=segment_size)
+    return Store.open(disk, segment_size=config.segment_size)
 
 
 def _check_identity(config: ServerConfig, identity: Identity) -> None:
