@@ -70,6 +70,24 @@ def test_long_calls_are_shortened(call, monitor):
     assert many.endswith(b'"k" "... (74 more arguments)"')
 
 
+@pytest.mark.parametrize(
+    "calls",
+    [
+        "3 SET k v 3 auth u secret",
+        "3 SET k v 7 QUORATE.EXEC 0 4 ACL SETUSER u >secret",
+        "3 SET k v 4 CONFIG SET requirepass secret",
+    ],
+)
+def test_password_inside_a_batch_is_hidden(call, monitor, calls):
+    """`quorate.Redis` sends a transaction in a batch, which is accepted whatever it holds."""
+    call("CONFIG", "SET", "slowlog-log-slower-than", 0)
+    (session,) = call("QUORATE.SESSION")
+    call("QUORATE.BATCH", session, 7, 1, *calls.split())
+    for shown in (monitor.take(), str(call("SLOWLOG", "GET")).encode()):
+        assert b"SET" in shown.partition(b"QUORATE.BATCH")[2]
+        assert b"secret" not in shown
+
+
 def test_reset_ends_it_and_a_transaction_refuses_it(call, monitor):
     assert call("RESET", by=monitor) == [b"RESET"]
     call("MULTI", by=monitor)

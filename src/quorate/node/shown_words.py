@@ -6,6 +6,7 @@ SLOW_LOG_WORDS: Final = 32
 SLOW_LOG_WORD_BYTES: Final = 128
 _REDACTED: Final = b"(redacted)"
 _WITH_SECRETS: Final = frozenset({b"ACL", b"AUTH", b"CONFIG", b"HELLO"})
+_LONGEST_WITH_SECRETS: Final = 6
 
 
 def shown_words(
@@ -14,10 +15,13 @@ def shown_words(
     """Returns the words of a call whose name is in capitals."""
     count = len(words) if len(words) <= most_words else most_words - 1
     has_secrets = words[0] in _WITH_SECRETS
+    hidden_from = _first_hidden_in_batch(words, count) if words[0] == b"QUORATE.BATCH" else count
     shown: list[bytes] = []
     for position in range(count):
         word = words[position]
-        if has_secrets and position > 0 and _is_secret(words, position):
+        if position >= hidden_from or (
+            has_secrets and position > 0 and _is_secret(words, position)
+        ):
             word = _REDACTED
         elif len(word) > most_bytes:
             word = word[:most_bytes] + b"... (%d more bytes)" % (len(word) - most_bytes)
@@ -25,6 +29,20 @@ def shown_words(
     if count < len(words):
         shown.append(b"... (%d more arguments)" % (len(words) - count))
     return tuple(shown)
+
+
+def _first_hidden_in_batch(words: list[bytes], count: int) -> int:
+    """Returns the position behind the first name of a command that may have a password.
+
+    A batch is accepted even if calls in it are refused. Each name follows a number of words, also
+    inside of a `QUORATE.EXEC`. A key or value that looks like this only hides more.
+    """
+    for position in range(1, count):
+        word = words[position]
+        is_short = len(word) <= _LONGEST_WITH_SECRETS
+        if is_short and word.upper() in _WITH_SECRETS and words[position - 1].isdigit():
+            return position + 1
+    return count
 
 
 def _is_secret(words: list[bytes], position: int) -> bool:
