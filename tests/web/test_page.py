@@ -7,13 +7,19 @@ import tarfile
 import pytest
 from selenium.webdriver import Keys
 from tests.cli.running import QUORATE
-from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.eventually import eventually
+from tests.integration.cluster import PATIENT_FOLLOWERS, Connection
+from tests.integration.eventually import HANG_S, eventually
 from tests.web.browser import open_browser
 from tests.web.site import Port, port_of, running_cluster
 
+from quorate.clerk.addresses import parse_address
 from quorate.runtime.local_cluster import LocalCluster
 from quorate.runtime.local_ports import free_ports
+from quorate.runtime.log_writer import SLOW_SYNC_S
+from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
+from quorate.testing.torture.proxies import ProxyTable
+from quorate.testing.torture.server import PROGRAM
+from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -133,6 +139,29 @@ def test_operating(browser, downloads, tmp_path):
         browser.find(".verdict.bad", "2 of the 2 voters are needed")
         cluster.kill(follower)
         browser.find("#trouble", "This node does not answer")
+        browser.find(".verdict.plain", "The state of the cluster is unknown")
+
+
+def test_cluster_whose_disk_hangs_is_not_said_to_serve(browser, tmp_path):
+    """Reads and heartbeats go on, so the page said "nothing is wrong" while no write ended."""
+    ProxyTable({}).save(tmp_path / "proxies.json")
+    program = (*PROGRAM, str(tmp_path / "proxies.json"))
+    with LocalCluster.create(tmp_path, nodes=1, program=program) as cluster:
+        cluster.add_http_ports()
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        browser.driver.get(f"http://{cluster.http_addresses[1]}/")
+        disk = DiskControl(cluster.data_dir(1))
+        with Connection(parse_address(cluster.servers[0])) as client:
+            disk.set_faults(DiskFaults(sync_delay_s=2 * SLOW_SYNC_S))
+            for _ in range(3):  # the node moves its syncs to a thread
+                client.call("SET", "k", "v")
+            browser.find("h1", "The cluster serves")
+            disk.set_faults(DiskFaults(sync_delay_s=HANG_S))
+            client.send(encode_command("SET", "k", "v"))
+            browser.find(".verdict.bad", "Writes do not complete")
+            disk.set_faults(DiskFaults())
+            browser.find(".verdict.good", "nothing is wrong")
 
 
 def test_login_over_tls_by_keyboard(browser, tmp_path):
