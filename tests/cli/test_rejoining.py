@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import socket
 import subprocess
 
 import pytest
@@ -9,6 +10,7 @@ from tests.cli.running import HANG_S, QUORATE, error_of, quorate
 from tests.integration.eventually import eventually
 
 from quorate.raft.configuration import NodeId
+from quorate.raft.ready import LogWrite
 from quorate.runtime.ask import ask_status, ask_statuses, leader_among
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.local_ports import free_ports
@@ -117,7 +119,7 @@ def test_an_empty_node_that_starts_while_the_others_are_down(nodes):
     three.kill()
     three.start()
     two.start()
-    three.wait_for("node 3 is a voter again")
+    three.wait_for("node 3 is a voter")
     wait_until_voters(one, two, three)
     assert run(three, "get", "key") == b"value"
     three.process.terminate()
@@ -143,6 +145,40 @@ def test_an_empty_majority_begins_no_cluster(nodes):
     assert three.status().last_index > 0
 
 
+def test_a_node_that_has_only_voted_begins_no_cluster(nodes):
+    """Node 3 may have led with its vote, and have committed writes with the lost node 2."""
+    one, two, three, _ = nodes
+    one.start()
+    one.wait_for("serves clients")
+    one.kill()
+    with DirectoryDisk(str(one.data_dir), create=False) as disk:
+        store = Store.open(disk)
+        store.append(LogWrite(1, term=1, voted_for=NodeId(3)))
+        store.sync()
+        store.close()
+    one.start()
+    two.start()
+    eventually(lambda: "begins only when" in one.log or "became leader" in one.log, "a decision")
+    assert "became leader" not in one.log
+    three.start()
+    wait_until_voters(one, two, three)
+
+
+def test_sigterm_while_the_members_are_asked(nodes):
+    one, two, three, _ = nodes
+    found(one, two, three)
+    two.kill()
+    three.wipe()
+    with socket.create_server(("127.0.0.1", int(two.client.rpartition(":")[2]))) as silent:
+        silent.settimeout(HANG_S)
+        three.start()
+        with silent.accept()[0]:
+            three.process.terminate()
+    eventually(lambda: three.process.poll() is not None or "it rejoins" in three.log, "a decision")
+    assert "it rejoins" not in three.log
+    assert three.process.returncode == 0
+
+
 def test_a_loss_before_the_first_election(nodes):
     one, two, three, _ = nodes
     for node in (one, two):  # they have met an earlier directory of node 3
@@ -155,7 +191,7 @@ def test_a_loss_before_the_first_election(nodes):
             store.close()
     for node in (one, two, three):
         node.start()
-    three.wait_for("node 3 is a voter again")
+    three.wait_for("node 3 is a voter")
 
 
 def test_a_removed_node_stays_out_until_it_is_empty(nodes):
@@ -183,6 +219,8 @@ def test_a_running_member_is_not_replaced(nodes):
     wait_until_voters(one, two, three)
     three.kill()
     wait_until_voters(one, two, successor)
+    for advice in ("member add", "member rejoin", "--force", "--join"):
+        assert advice not in successor.log
 
 
 def test_data_of_another_cluster_is_kept(nodes):

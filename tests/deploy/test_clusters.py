@@ -26,7 +26,7 @@ def lose_and_replace_a_node(machines, nodes):
     third.quorate("put", "meanwhile", "2")
 
     nodes[1] = second.start()
-    eventually(lambda: "node 2 is a voter again" in second.host.log, "node 2 rejoins")
+    eventually(lambda: "node 2 is a voter" in second.host.log, "node 2 rejoins")
     wait_for_probes(second)
     nodes[0].terminate()
     assert nodes[0].wait(HANG_S) == 0

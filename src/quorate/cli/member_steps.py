@@ -13,6 +13,7 @@ from quorate.node.status import NodeStatus
 from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 from quorate.runtime.new_member import why_not_addable
 
+START_ADVICE = ": start the node there with `quorate serve --join`"
 _ONLY_DEFAULT = (
     "A new node knows only the user `default`, with the password that it was started with: run "
     "this command with that login"
@@ -116,7 +117,7 @@ async def _wait_for_node(
                 raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
             # The last attempts have little time. If they time out, that says nothing new.
             if not complaint or not is_late:
-                complaint = f"{error}: start the node there with `quorate serve --join`"
+                complaint = f"{error}{START_ADVICE}"
         if not has_told and leader.has_waited:
             on_wait(complaint)
             has_told = True
@@ -176,7 +177,7 @@ async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
             )
         before = status
         await leader.pause(
-            f"cannot tell whether the old member {new.id} is running: try again, or use --force if "
+            f"cannot tell whether the old member {new.id} is running. Try again, or use --force if "
             "you know that it has stopped"
         )
 

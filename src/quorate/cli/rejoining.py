@@ -24,14 +24,14 @@ from functools import partial
 
 import msgspec
 
-from quorate.cli.errors import CommandFailure
+from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.leader_client import LeaderClient
-from quorate.cli.member_steps import check_new_node, rejoin_member
+from quorate.cli.member_steps import START_ADVICE, check_new_node, rejoin_member
 from quorate.runtime.access import Access
 from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.founding import has_data, is_unknown_to_cluster
+from quorate.runtime.founding import has_data
 from quorate.runtime.node_tls import NodeTls
-from quorate.runtime.server import ServerConfig, StartError, run_server
+from quorate.runtime.server import ClusterExistsError, ServerConfig, run_server
 from quorate.runtime.tls_settings import CertificateError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log
@@ -41,6 +41,7 @@ from quorate.storage.store import Store
 _ATTEMPT_S = 15.0
 """How long one attempt waits for a leader, or for this node to catch up."""
 _PAUSE_S = 2.0
+_REPEAT_LINE_S = 30.0
 
 log = logging.getLogger("quorate")
 
@@ -53,16 +54,17 @@ def run_rejoining(config: ServerConfig, surroundings: ServerEnvironment) -> None
     if identity is None or identity.members:
         try:
             run_server(config, surroundings)
-        except StartError:
+        except ClusterExistsError:
             # The server's handler is gone, and process 1 of a container has no default one.
             signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit())
-            if not _has_lost_data(config, surroundings):
+            is_empty = not has_data(config.data_dir, surroundings)
+            if not is_empty and _identity_without_data(config, surroundings) is None:
                 raise
         else:
             return
         identity = _make_joining_identity(config, surroundings)
     log.warning(
-        "cluster %s exists, and the data of node %d are not here: it rejoins (--rejoin)",
+        "cluster %s exists, and the data of node %d are not here: it rejoins by itself",
         identity.cluster_id,
         identity.node,
     )
@@ -86,19 +88,6 @@ def _identity_without_data(
             return None
         contents = recover_log(disk).contents
         return None if contents.entries or contents.start.index else identity
-
-
-def _has_lost_data(config: ServerConfig, surroundings: ServerEnvironment) -> bool:
-    assert config.initialize is not None
-    identity = _identity_without_data(config, surroundings)
-    if identity is None and has_data(config.data_dir, surroundings):
-        return False
-    data_id = "" if identity is None else identity.data_id
-    return asyncio.run(
-        is_unknown_to_cluster(
-            config.initialize, config.node, config.join, data_id=data_id, access=_access(config)
-        )
-    )
 
 
 def _make_joining_identity(config: ServerConfig, surroundings: ServerEnvironment) -> Identity:
@@ -125,14 +114,29 @@ def _make_joining_identity(config: ServerConfig, surroundings: ServerEnvironment
 
 async def _rejoin(config: ServerConfig, data_id: str) -> None:
     """Repeats the steps until they succeed: a leader may be missing, or the old member may run."""
+    now = asyncio.get_running_loop().time
+    logged, repeat_at = "", 0.0
     while True:
         try:
             log.info(await _attempt(config, data_id))
         except (CommandFailure, CertificateError) as error:
-            log.warning("node %d has not rejoined yet, and tries again: %s", config.node, error)
+            obstacle = _obstacle(error)
+            if obstacle != logged or now() >= repeat_at:
+                logged, repeat_at = obstacle, now() + _REPEAT_LINE_S
+                log.warning("node %d has not rejoined yet, and goes on: %s", config.node, obstacle)
             await asyncio.sleep(_PAUSE_S)
         else:
             return
+
+
+def _obstacle(error: CommandFailure | CertificateError) -> str:
+    """Returns why an attempt has failed, without the advice for users of `quorate member`."""
+    if not isinstance(error, CommandFailure):
+        return str(error)
+    if error.status is ExitStatus.OUTCOME_UNKNOWN:
+        return "it is still copying the data, or the change of members waits for a majority"
+    first_sentence = str(error).partition(". ")[0]
+    return first_sentence.removesuffix(START_ADVICE)
 
 
 async def _attempt(config: ServerConfig, data_id: str) -> str:

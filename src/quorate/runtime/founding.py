@@ -11,7 +11,8 @@ members know that the cluster exists, if one of them runs:
 3. Members that start still later refuse such a node (`wire.peer_hello`).
 
 With `quorate serve --rejoin`, step 2 has no time limit: a cluster begins only if all members are
-without data.
+without data. The step then also holds for a node that has voted but has no entry: its candidate may
+have won, and have committed entries with a node that has lost them since.
 
 A member that refuses this node's password or TLS may know that the cluster exists. In step 1 that
 ends the start; in step 2 the node waits until that member answers or has stopped.
@@ -54,6 +55,10 @@ _REPEAT_WARNING_S = 30.0
 log = logging.getLogger("quorate")
 
 
+class MemberRefusesError(Exception):
+    """A member refuses this node's password or TLS, and may know that the cluster exists."""
+
+
 def has_data(data_dir: str, surroundings: ServerEnvironment) -> bool:
     """Tells whether a directory is that of a node. Writes nothing."""
     try:
@@ -84,6 +89,9 @@ async def why_not_new(
         data_id: of this node's directory; empty if there is none yet.
         patience_s: for how long members that do not answer are asked again; may be infinite.
         access: returns how to log in at the members.
+
+    Raises:
+        MemberRefusesError: only if `patience_s` is 0.
     """
     silent = [member.client_address for member in members if member.id != node]
     now = asyncio.get_running_loop().time
@@ -106,7 +114,7 @@ async def why_not_new(
         if refusals:
             doubt = _doubt(cluster_id, refusals)
             if not patience_s:
-                return doubt
+                raise MemberRefusesError(doubt)
             if refusals.keys() - known_refusals:
                 log.warning("the first election waits: %s", doubt)
             await asyncio.sleep(_ASK_AFTER_REFUSAL_S)
@@ -143,14 +151,6 @@ async def why_not_member(identity: Identity, access: Callable[[], Access]) -> st
             if command is not None:
                 return _reason(status, own, command)
         await asyncio.sleep(_ASK_CLUSTER_EVERY_S)
-
-
-async def is_unknown_to_cluster(
-    cluster_id: str, node: NodeId, servers: Sequence[str], *, data_id: str, access: Access
-) -> bool:
-    """Asks the other members once; tells whether the cluster exists without this directory."""
-    statuses = await ask_statuses(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access)
-    return any(_command_to_admit(one, cluster_id, node, data_id) for one in filter(None, statuses))
 
 
 def _has_begun_with(data_id: str, statuses: Sequence[NodeStatus | None]) -> bool:

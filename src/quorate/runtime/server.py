@@ -33,6 +33,7 @@ from quorate.runtime.environment import ServerEnvironment
 from quorate.runtime.founding import (
     ACCESS_ADVICE,
     PATIENCE_S,
+    MemberRefusesError,
     cluster_to_join,
     has_data,
     why_not_member,
@@ -89,8 +90,9 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         initialize: the id of a new cluster, of which this node is made a member if it has no data.
         join: client addresses of nodes of an existing cluster, `HOST:PORT`. This node is made one
             of that cluster if it has no data.
-        rejoins: a new cluster begins only with all members, and the server ends with `StartError`
-            whenever the cluster turns out to exist without it. `cli.rejoining` does the rest.
+        rejoins: a new cluster begins only with all members, and the server ends with
+            `ClusterExistsError` whenever the cluster turns out to exist without it. `cli.rejoining`
+            does the rest.
         settings: limits and timeouts.
         tls: None for plain text.
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
@@ -122,6 +124,10 @@ class StartError(Exception):
     """The server cannot start; the text says what is wrong and what to do."""
 
 
+class ClusterExistsError(StartError):
+    """The node has no data and was to begin a cluster, but a member says that it exists."""
+
+
 class _Stop:
     """Whether the server has to stop, and because of which failure."""
 
@@ -129,9 +135,11 @@ class _Stop:
         self._requested = asyncio.Event()
         self._is_urgent = asyncio.Event()
         self.failure: BaseException | None = None
+        self.is_signalled = False
 
     def request(self) -> None:
         """Stops the server; a second request stops it at once."""
+        self.is_signalled = True
         if self._requested.is_set():
             self._is_urgent.set()
         self._requested.set()
@@ -171,9 +179,13 @@ async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
     handle_signals(stop.request, log.info, None if tls is None else tls.reload)
     site = Site(tls, (config.client_address, config.peer_address, *config.listen_http))
-    # First, so that a node which waits for its cluster answers health checks.
-    async with serving_http(config.listen_http, site.answer, tls):
-        await _open_and_run(config, surroundings, tls, site, stop)
+    try:
+        # First, so that a node which waits for its cluster answers health checks.
+        async with serving_http(config.listen_http, site.answer, tls):
+            await _open_and_run(config, surroundings, tls, site, stop)
+    except ClusterExistsError:
+        if not (config.rejoins and stop.is_signalled):  # or the caller would start the server again
+            raise
 
 
 async def _open_and_run(
@@ -245,7 +257,8 @@ async def _run(
     rng = random.Random(secrets.randbits(64))
     info = _node_info(config, tls, identity, clients, peers)
     durable = store.take_durable_state()
-    is_founding = len(identity.members) > 1 and durable.is_blank
+    has_no_log = not durable.entries and durable.snapshot.index == 0
+    is_founding = len(identity.members) > 1 and (has_no_log if config.rejoins else durable.is_blank)
     node = Node(
         identity,
         durable=durable,
@@ -443,7 +456,7 @@ async def _found(
     if reason is None and config.rejoins:
         reason = await _unless_stopped(asyncio.create_task(why_not_member(identity, access)), stop)
     if reason is not None:
-        stop.fail(StartError(reason))
+        stop.fail(ClusterExistsError(reason))
 
 
 async def _unless_stopped(task: asyncio.Task[ResultT], stop: _Stop) -> ResultT | None:
@@ -492,9 +505,12 @@ async def _check_is_new(
     if not any(member.id == config.node for member in config.members):
         raise StartError(f"node {config.node} is not among the members of the new cluster")
     access = partial(_access, config, tls)
-    reason = await why_not_new(config.initialize, config.node, config.members, access=access)
+    try:
+        reason = await why_not_new(config.initialize, config.node, config.members, access=access)
+    except MemberRefusesError as error:
+        raise StartError(str(error)) from error
     if reason is not None:
-        raise StartError(reason)
+        raise ClusterExistsError(reason)
 
 
 async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, stop: _Stop) -> Store:
@@ -554,7 +570,7 @@ async def _cluster_to_join(config: ServerConfig, tls: NodeTls | None, stop: _Sto
 
 def _log_address_advice(config: ServerConfig, info: NodeInfo, configuration: Configuration) -> None:
     """Logs what the operator has to do so that other nodes can reach this one."""
-    if configuration.member(config.node) is None:
+    if configuration.member(config.node) is None and not config.rejoins:
         log.info(
             "this node is no member of the cluster yet as far as it knows: `quorate member add %s` "
             "makes it one, or `quorate member rejoin %s` if that member has lost its data",
