@@ -100,6 +100,11 @@ def found(*nodes):
     run(nodes[0], "put", "key", "value")
 
 
+def assert_no_advice(node):
+    for advice in ("member add", "member rejoin", "--force", "--join"):
+        assert advice not in node.log
+
+
 def test_rejoin_needs_initialize(nodes):
     ended = quorate("serve", "--id=1", "--data-dir=d", "--rejoin", *nodes[0].members)
     assert "give --initialize" in error_of(ended)
@@ -167,16 +172,17 @@ def test_a_node_that_has_only_voted_begins_no_cluster(nodes):
 def test_sigterm_while_the_members_are_asked(nodes):
     one, two, three, _ = nodes
     found(one, two, three)
+    one.kill()
     two.kill()
     three.wipe()
+    one.start()  # it has a log now, so only node 3 asks the members
+    one.status()
     with socket.create_server(("127.0.0.1", int(two.client.rpartition(":")[2]))) as silent:
         silent.settimeout(HANG_S)
         three.start()
         with silent.accept()[0]:
             three.process.terminate()
-    eventually(lambda: three.process.poll() is not None or "it rejoins" in three.log, "a decision")
-    assert "it rejoins" not in three.log
-    assert three.process.returncode == 0
+    assert three.process.wait(HANG_S) == 0
 
 
 def test_a_loss_before_the_first_election(nodes):
@@ -192,6 +198,7 @@ def test_a_loss_before_the_first_election(nodes):
     for node in (one, two, three):
         node.start()
     three.wait_for("node 3 is a voter")
+    assert_no_advice(three)
 
 
 def test_a_removed_node_stays_out_until_it_is_empty(nodes):
@@ -219,8 +226,7 @@ def test_a_running_member_is_not_replaced(nodes):
     wait_until_voters(one, two, three)
     three.kill()
     wait_until_voters(one, two, successor)
-    for advice in ("member add", "member rejoin", "--force", "--join"):
-        assert advice not in successor.log
+    assert_no_advice(successor)
 
 
 def test_data_of_another_cluster_is_kept(nodes):

@@ -50,6 +50,7 @@ def run_rejoining(config: ServerConfig, surroundings: ServerEnvironment) -> None
     """Runs a server like `run_server`, with the same errors, and lets it in if it has no data."""
     others = [member.client_address for member in config.members if member.id != config.node]
     config = msgspec.structs.replace(config, rejoins=True, join=tuple(others))
+    log.addFilter(partial(_cut_advice_on_lost_data, config.node))
     identity = _identity_without_data(config, surroundings)
     if identity is None or identity.members:
         try:
@@ -70,6 +71,14 @@ def run_rejoining(config: ServerConfig, surroundings: ServerEnvironment) -> None
     )
     with _in_thread(partial(_rejoin, config, identity.data_id)):
         run_server(config, surroundings)
+
+
+def _cut_advice_on_lost_data(node: int, record: logging.LogRecord) -> bool:
+    """Shortens the refusals by other members, which cannot know that this node rejoins itself."""
+    message = record.getMessage()
+    if f"node {node} has lost its data" in message:
+        record.msg, record.args = message.partition(". Start it on")[0], ()
+    return True
 
 
 # --------------------------------------------------------------------- the directory
