@@ -132,3 +132,14 @@ def test_random_runs_with_scripts_pass(first_seed):
         counts.update(World(options).run().happened)
     for name in ("finished", "undone", "refused"):
         assert counts[f"scripts: {name}"] >= SEEDS, name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [223, 679])
+def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
+    """A follower had only the first entry, and took the cluster for one with users.
+
+    It confirmed a login, and the writes of that connection were `malformed command` from then on.
+    """
+    features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
+    World(draw_options(seed, seconds=6, tempo=3, **features)).run()

@@ -54,10 +54,15 @@ class Holds:
         self.has_new_reads = True
 
     def read_ready(self, ticket: int) -> None:
-        """Releases the connection that has waited for this read."""
+        """Releases the connection that has waited for this read.
+
+        Only the second entry of a cluster tells whether it has users at all
+        (`ClusterLevel.for_clients`). Until then, the connection has to ask again.
+        """
         connection = self._held.get(-ticket)
         if connection is not None:
-            connection.clearance.present_for = connection.clearance.asked_for
+            if self._replica.raft.last_index > 1:
+                connection.clearance.present_for = connection.clearance.asked_for
             self._release(connection)
 
     def deadline(self) -> int | None:
