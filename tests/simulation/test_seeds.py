@@ -134,6 +134,11 @@ def test_random_runs_with_scripts_pass(first_seed):
         assert counts[f"scripts: {name}"] >= SEEDS, name
 
 
+def run_with_everything(seed):
+    features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
+    World(draw_options(seed, seconds=6, tempo=3, **features)).run()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [223, 679])
 def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
@@ -141,5 +146,10 @@ def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
 
     It confirmed a login, and the writes of that connection were `malformed command` from then on.
     """
-    features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
-    World(draw_options(seed, seconds=6, tempo=3, **features)).run()
+    run_with_everything(seed)
+
+
+@pytest.mark.long
+def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk():
+    """The judge expected an entry for a deadline of which the leader could not know yet."""
+    run_with_everything(399)

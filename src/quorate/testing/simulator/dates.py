@@ -11,6 +11,8 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.node.node import Node
+from quorate.raft.entry import EntryKind
+from quorate.replica.replica import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.errors import HistoryError, InvariantError
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.testing.simulator.server import FIRST_DATE_MS, SimulatedServer
@@ -19,6 +21,11 @@ _INACCURACY_MS = 100
 """A time to live is right within this, through any number of elections."""
 _APPENDED_WITHIN_MS = 150
 """When a key expires, the leader appends an entry within this time."""
+_SLOW_COMMIT_MS = _APPENDED_WITHIN_MS - EXPIRY_INTERVAL_US // 1000
+"""A leader learns of the next deadline when it applies the entry for the one before it.
+
+If that entry takes longer than this, the next one cannot be appended in time.
+"""
 _KEEPS_TIME_US = 5_000_000
 """Servers that have heard a leader within this time know the time."""
 
@@ -62,7 +69,7 @@ class Dates:
         self._time_was_kept = True
         self._time_was_lost = False
         self._behind_ms = 0
-        self._handed_over_at = -_APPENDED_WITHIN_MS * 1000
+        self._held_up_at = -_APPENDED_WITHIN_MS * 1000
 
     @property
     def _true_ms(self) -> int:
@@ -74,8 +81,10 @@ class Dates:
         leader = self._leader
         if leader is None or leader.node is None or not leader.node.raft.is_leader:
             return Moment(self._applied_ms, 0)
-        if self._scheduler.now < self._handed_over_at + _APPENDED_WITHIN_MS * 1000:
+        if self._scheduler.now < self._held_up_at + _APPENDED_WITHIN_MS * 1000:
             return Moment(self._applied_ms, 0)  # meanwhile a leader appends nothing
+        if _waits_for_slow_commit(leader, leader.node):
+            return Moment(self._applied_ms, 0)
         return Moment(self._applied_ms, _date_by(leader, leader.node))
 
     def after_event(self) -> None:
@@ -90,13 +99,15 @@ class Dates:
                 continue
             if node.state.last_applied > self._last_applied and node.state.level > 1:
                 self._applied(node)
+                if server is self._leader and _is_slow_no_op(server, node, self._last_applied):
+                    self._held_up_at = self._scheduler.now
             if node.raft.is_leader and node.raft.current_term > self._term:
                 self._elected(server, node)
         leader = self._leader
         if leader is None or leader.node is None or not leader.node.raft.is_leader:
             return
         if leader.node.raft.is_transferring:
-            self._handed_over_at = self._scheduler.now
+            self._held_up_at = self._scheduler.now
         if self.liars:
             self._note_witnesses(leader)
         if not self._is_checked and _is_in_charge(leader.node):
@@ -200,6 +211,21 @@ def _is_in_charge(node: Node) -> bool:
     return (
         state.level > 1 and raft.has_committed_in_term and state.last_applied == raft.commit_index
     )
+
+
+def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
+    """Whether a leader appended this entry for expiring keys more than `_SLOW_COMMIT_MS` ago."""
+    raft = node.raft
+    if not raft.is_leader or index <= raft.log_start.index:
+        return False
+    entry = raft.entry_at(index)
+    age_ms = raft.time_ms(server.clock.now) - entry.time_ms
+    return entry.kind is EntryKind.NO_OP and age_ms > _SLOW_COMMIT_MS
+
+
+def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
+    last_index = node.raft.last_index
+    return node.state.last_applied < last_index and _is_slow_no_op(server, node, last_index)
 
 
 def _offset_ms(node: Node) -> int:
