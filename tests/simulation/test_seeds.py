@@ -150,6 +150,10 @@ def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
 
 
 @pytest.mark.long
-def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk():
-    """The judge expected an entry for a deadline of which the leader could not know yet."""
-    run_with_everything(399)
+@pytest.mark.parametrize("seed", [211, 399])
+def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk(seed):
+    """The judge expected an entry for a deadline of which the leader could not know yet.
+
+    The date itself is still checked then: seed 211 ends at such a moment.
+    """
+    run_with_everything(seed)

@@ -78,14 +78,25 @@ class Dates:
     @property
     def now(self) -> Moment:
         """What is known of the present date."""
+        return Moment(self._applied_ms, 0 if self._is_held_up else self._present_ms)
+
+    @property
+    def _present_ms(self) -> int:
+        """The date by the clock of the leader; 0 if there is none."""
         leader = self._leader
         if leader is None or leader.node is None or not leader.node.raft.is_leader:
-            return Moment(self._applied_ms, 0)
-        if self._scheduler.now < self._held_up_at + _APPENDED_WITHIN_MS * 1000:
-            return Moment(self._applied_ms, 0)  # meanwhile a leader appends nothing
-        if _waits_for_slow_commit(leader, leader.node):
-            return Moment(self._applied_ms, 0)
-        return Moment(self._applied_ms, _date_by(leader, leader.node))
+            return 0
+        return _date_by(leader, leader.node)
+
+    @property
+    def _is_held_up(self) -> bool:
+        """Whether a transfer or a slow commit has kept the leader from appending entries."""
+        leader = self._leader
+        return self._scheduler.now < self._held_up_at + _APPENDED_WITHIN_MS * 1000 or (
+            leader is not None
+            and leader.node is not None
+            and _waits_for_slow_commit(leader, leader.node)
+        )
 
     def after_event(self) -> None:
         """Checks what has become of the date.
@@ -161,7 +172,7 @@ class Dates:
         Raises:
             InvariantError: there was an outage, most clocks agree, and yet the date is wrong.
         """
-        behind_ms = self._true_ms - self.now.present_ms
+        behind_ms = self._true_ms - self._present_ms
         are_right = self.liars <= (len(self._servers) - 1) // 2
         if self._time_was_lost and are_right and behind_ms > self.spread_ms + _INACCURACY_MS:
             raise InvariantError(f"the date is {behind_ms} ms behind, though most clocks agree")
