@@ -2,7 +2,7 @@
 
 Its identity is marked as outdated, so no node starts on it: it would vote as a member that has
 forgotten its log. `disaster` makes a new cluster from it. The identity comes last in the archive,
-so an archive that was cut off unpacks to no data directory at all.
+so an archive that was cut off unpacks to no data directory at all. `backup_reader` reads one.
 """
 
 import tarfile

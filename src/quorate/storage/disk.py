@@ -21,20 +21,24 @@ SECTOR_SIZE = 512
 """A disk writes this many bytes, at a multiple of it, entirely or not at all."""
 
 
-class File(Protocol):
-    """An open file."""
+class Readable(Protocol):
+    """Bytes that can be read in any order: a file, a part of one, or an object in a bucket."""
 
     @property
     def size(self) -> int:
         """The size in bytes."""
         ...
 
-    def read_all(self) -> bytes:
-        """The whole content."""
+    def read_at(self, offset: int, length: int) -> bytes:
+        """The bytes from `offset` on; fewer than `length` only where they end."""
         ...
 
-    def read_at(self, offset: int, length: int) -> bytes:
-        """The bytes from `offset` on; fewer than `length` only where the file ends."""
+
+class File(Readable, Protocol):
+    """An open file."""
+
+    def read_all(self) -> bytes:
+        """The whole content."""
         ...
 
     def write_at(self, offset: int, data: bytes) -> None:

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from quorate.codec import crc32c
-from quorate.storage.disk import SECTOR_SIZE, File
+from quorate.storage.disk import SECTOR_SIZE, Readable
 
 MAGIC: Final = b"QFRM"
 _FIELDS: Final = struct.Struct("<4sIQI")
@@ -164,7 +164,7 @@ def scan_frames(data: bytes) -> Scan:
         sequence = found.sequence + 1
 
 
-def read_frame(file: File, end: int, sequence: int) -> Frame | Damage:
+def read_frame(file: Readable, end: int, sequence: int) -> Frame | Damage:
     """Reads the frame after the one that ends at `end`, from a file in which none can be torn.
 
     Reads only this frame's part of the file.

@@ -18,7 +18,7 @@ from quorate.codec.snapshot import (
     encode_snapshot_record,
 )
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.storage.disk import File
+from quorate.storage.disk import File, Readable
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import Damage, Frame, encode_frame, frame_offset, read_frame
 
@@ -86,7 +86,7 @@ class SnapshotWriter:
         self._checksum = crc32c.extend(self._checksum, contents)
 
 
-def read_metadata(file: File, location: str) -> SnapshotMetadata:
+def read_metadata(file: Readable, location: str) -> SnapshotMetadata:
     """Reads what the snapshot covers from its header alone.
 
     Raises:
@@ -96,7 +96,7 @@ def read_metadata(file: File, location: str) -> SnapshotMetadata:
     return _read_header(file, location)[0]
 
 
-def read_sections(file: File, location: str) -> Generator[bytes, None, None]:
+def read_sections(file: Readable, location: str) -> Generator[bytes, None, None]:
     """Yields the sections as it reads them.
 
     Only after the last one it is known that they are one whole snapshot.
@@ -123,7 +123,7 @@ def read_sections(file: File, location: str) -> Generator[bytes, None, None]:
         raise CorruptionError(location, frame.offset, "these sections do not belong together")
 
 
-def check_snapshot(file: File, location: str) -> SnapshotMetadata:
+def check_snapshot(file: Readable, location: str) -> SnapshotMetadata:
     """Reads and checks the whole file, and returns what it covers.
 
     Raises:
@@ -135,7 +135,7 @@ def check_snapshot(file: File, location: str) -> SnapshotMetadata:
     return read_metadata(file, location)
 
 
-def _read_header(file: File, location: str) -> tuple[SnapshotMetadata, Frame]:
+def _read_header(file: Readable, location: str) -> tuple[SnapshotMetadata, Frame]:
     frame = _read_frame(file, location, 0, 1)
     try:
         header = decode_snapshot_header(frame.contents)
@@ -148,7 +148,7 @@ def _read_header(file: File, location: str) -> tuple[SnapshotMetadata, Frame]:
     return header.metadata, frame
 
 
-def _read_frame(file: File, location: str, end: int, sequence: int) -> Frame:
+def _read_frame(file: Readable, location: str, end: int, sequence: int) -> Frame:
     found = read_frame(file, end, sequence)
     if isinstance(found, Damage):
         raise CorruptionError(location, found.offset, found.reason)

@@ -1,0 +1,61 @@
+"""The interface between an archive and the place where it is kept: a folder, or a bucket of S3.
+
+A name is a path such as `one/two/three`: printable ASCII, and no part of it is empty or begins with
+a dot. An object appears as a whole or not at all, and is durable when `put` returns. Several
+threads, processes and machines may use one store at a time.
+
+Every method may take long, and raises `ArchiveError` if the store fails or refuses.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import NamedTuple, Protocol
+
+from quorate.storage.disk import Readable
+
+
+class ArchiveError(Exception):
+    """An archive cannot be read or written; the text names the place, and says what to do."""
+
+
+class StoredObject(NamedTuple):
+    """The whole name of an object, and its size in bytes."""
+
+    name: str
+    size: int
+
+
+class ObjectStore(Protocol):
+    """Named objects, each written at once."""
+
+    def location(self, name: str) -> str:
+        """The object's name in messages to an operator; that of the store for an empty name."""
+        ...
+
+    def folders(self) -> list[str]:
+        """The first parts of all names that have several, sorted."""
+        ...
+
+    def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
+        """The objects at any depth below a folder such as `one/two/`, sorted by name.
+
+        Only whole names that are greater than `after` are returned, and the work does not grow
+        with the number of the others. A folder that does not exist is empty.
+        """
+        ...
+
+    def put(self, name: str, content: Readable) -> None:
+        """Writes an object of any size with little memory. It replaces one of this name."""
+        ...
+
+    def read(self, name: str) -> bytes | None:
+        """The content of a small object; None if there is none of this name."""
+        ...
+
+    def open(self, name: str) -> AbstractContextManager[Readable]:
+        """An object of any size. Reading it from front to back is quick, even in small steps."""
+        ...
+
+    def remove(self, names: Sequence[str]) -> None:
+        """Removes objects; some of them may be gone already."""
+        ...
