@@ -18,7 +18,6 @@ from quorate.clerk.addresses import (
     parse_resolvable_address,
     split_addresses,
 )
-from quorate.cli.parameters import directory_name_problem
 from quorate.kv.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
@@ -26,6 +25,7 @@ from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.access import read_password
+from quorate.runtime.directory_names import directory_name_problem
 from quorate.runtime.server import ServerConfig
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
