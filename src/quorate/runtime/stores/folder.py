@@ -1,0 +1,244 @@
+"""An `ObjectStore` in a folder, which other processes and machines may share, also over NFS.
+
+An object is a file. It is written under a temporary name, synced, and renamed. Temporary files lie
+in the top folder of the object's name (`one/` for `one/two/three`): that folder has few entries, so
+the files that a crash has left are found without a walk through the whole store.
+"""
+
+import contextlib
+import errno
+import os
+import secrets
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from quorate.archive.object_store import ArchiveError, StoredObject
+from quorate.runtime.local_file import LocalFile
+from quorate.runtime.stores.content import pieces_of
+from quorate.runtime.stores.names import is_folder, is_name
+from quorate.runtime.system_errors import explained
+from quorate.storage.disk import Readable
+
+ABANDONED_AFTER_S = 3600
+"""A temporary file that has not changed for this long is removed. If its writer still runs, that
+`put` fails; no object is harmed."""
+
+_PIECE_BYTES = 1024 * 1024
+_MAX_UNSYNCED_PIECES = 16
+"""A node's log may be on the same disk, and its syncs would wait behind a long one."""
+_MAX_ATTEMPTS = 100
+"""How often `put` makes a folder that a concurrent `remove` takes away again."""
+_TEMPORARY = ".partial-"
+_FILE_MODE = 0o640  # as in a data directory
+_FOLDER_MODE = 0o750
+
+
+class FolderStore:
+    """An `ObjectStore` below a folder, which the first `put` makes."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root.absolute()
+        self._next_sweep_s: dict[Path, float] = {}
+
+    def location(self, name: str) -> str:
+        return str(self._root / name)
+
+    def folders(self) -> list[str]:
+        names = [name for name in self._entries("") if name.endswith("/")]
+        return sorted(name[:-1] for name in names if self._may_have_objects(name))
+
+    def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
+        assert is_folder(folder), folder
+        for name in self._entries(folder):
+            if name.endswith("/"):
+                if name > after or after.startswith(name):
+                    yield from self.objects(name, after=after)
+            elif name > after and (size := self._size_of(name)) is not None:
+                yield StoredObject(name, size)
+
+    def put(self, name: str, content: Readable) -> None:
+        path = self._path_of(name)
+        top = self._root / name.partition("/")[0] if "/" in name else self._root
+        # Random, because the ids of processes repeat among machines and containers.
+        temporary = top / f"{_TEMPORARY}{secrets.token_hex(16)}"
+        with _translated("write", path):
+            descriptor = _create(temporary)
+        try:
+            try:
+                self._sweep_if_due(top, descriptor)
+                _write(descriptor, content, path)
+            finally:
+                with _translated("write", path):
+                    os.close(descriptor)
+            with _translated("write", path):
+                _move(temporary, path)
+                # All folders: another writer may have made one, and not have synced it yet.
+                for folder in path.parents[: name.count("/") + 1]:
+                    with contextlib.suppress(FileNotFoundError):  # the object is removed already
+                        _sync_folder(folder)
+        except BaseException:
+            with contextlib.suppress(OSError):  # then a later sweep removes it
+                temporary.unlink()
+            raise
+
+    def read(self, name: str) -> bytes | None:
+        path = self._path_of(name)
+        with _translated("read", path):
+            try:
+                return path.read_bytes()
+            except (FileNotFoundError, IsADirectoryError):
+                return None
+
+    @contextlib.contextmanager
+    def open(self, name: str) -> Iterator[Readable]:
+        path = self._path_of(name)
+        with contextlib.ExitStack() as stack:
+            with _translated("read", path):
+                file = LocalFile(stack.enter_context(path.open("rb", buffering=0)).fileno())
+            yield _OpenObject(file, path)
+
+    def remove(self, names: Sequence[str]) -> None:
+        folders: set[Path] = set()
+        for name in names:
+            path = self._path_of(name)
+            with _translated("remove", path), contextlib.suppress(IsADirectoryError):
+                path.unlink(missing_ok=True)
+            folders.update(path.parents[: name.count("/")])
+        for folder in sorted(folders, reverse=True):  # each before its parent
+            with contextlib.suppress(OSError):  # most are not empty
+                folder.rmdir()
+
+    def _path_of(self, name: str) -> Path:
+        assert is_name(name), name
+        return self._root / name
+
+    def _entries(self, folder: str) -> list[str]:
+        """The whole names of what is in a folder, sorted.
+
+        Those of folders end with a slash. So they sort like the names below them: `a-b`, `a/`.
+        """
+        path = self._root / folder
+        with _translated("list", path):
+            try:
+                entries = os.scandir(path)
+            except FileNotFoundError:
+                return []
+            with entries:
+                return sorted(
+                    folder + entry.name + ("/" if entry.is_dir() else "")
+                    for entry in entries
+                    # The folder may be the top of a disk, and only root can read `lost+found`.
+                    if is_name(entry.name) and entry.name != "lost+found"
+                    if entry.is_dir() or entry.is_file()
+                )
+
+    def _size_of(self, name: str) -> int | None:
+        """None for a file that was removed since its folder was read."""
+        path = f"{self._root}/{name}"  # with `Path` and `_translated`, a listing takes 4x as long
+        try:
+            return os.stat(path).st_size  # noqa: PTH116 - see above
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise _archive_error("list", Path(path), error) from error
+
+    def _may_have_objects(self, folder: str) -> bool:
+        try:
+            return next(self.objects(folder), None) is not None
+        except ArchiveError:  # it may belong to another user; `objects` reports that if it matters
+            return True
+
+    def _sweep_if_due(self, folder: Path, new_file: int) -> None:
+        """Removes abandoned temporary files. A failure of this does not concern the caller."""
+        now_s = time.monotonic()
+        if now_s < self._next_sweep_s.get(folder, now_s):
+            return
+        self._next_sweep_s[folder] = now_s + ABANDONED_AFTER_S
+        with contextlib.suppress(OSError):
+            # By the clock of the file system, which on NFS is not that of this machine.
+            oldest_s = os.fstat(new_file).st_mtime - ABANDONED_AFTER_S
+            for path in folder.glob(f"{_TEMPORARY}*"):
+                with contextlib.suppress(OSError):
+                    if path.stat().st_mtime < oldest_s:
+                        path.unlink()
+
+
+class _OpenObject:
+    """A `Readable` that raises `ArchiveError`."""
+
+    def __init__(self, file: LocalFile, path: Path) -> None:
+        self._file = file
+        self._path = path
+        self.size = file.size
+
+    def read_at(self, offset: int, length: int) -> bytes:
+        try:
+            return self._file.read_at(offset, length)
+        except OSError as error:
+            raise _archive_error("read", self._path, error) from error
+
+
+def _create(path: Path) -> int:
+    """Creates a file, and its folder if that is missing."""
+    for _ in range(_MAX_ATTEMPTS):
+        with contextlib.suppress(FileNotFoundError):
+            _make_folder(path.parent)
+            return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _FILE_MODE)
+    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+
+
+def _write(descriptor: int, content: Readable, path: Path) -> None:
+    """Writes and syncs the content. Errors of the content are not the store's, and pass."""
+    for count, piece in enumerate(pieces_of(content, _PIECE_BYTES, location=str(path)), 1):
+        with _translated("write", path):
+            rest = memoryview(piece)
+            while rest:
+                rest = rest[os.write(descriptor, rest) :]
+            if count % _MAX_UNSYNCED_PIECES == 0:
+                os.fsync(descriptor)
+    with _translated("write", path):
+        os.fsync(descriptor)
+
+
+def _move(temporary: Path, path: Path) -> None:
+    """Renames a file, and makes the new folder if that is missing."""
+    for _ in range(_MAX_ATTEMPTS):
+        with contextlib.suppress(FileNotFoundError):
+            _make_folder(path.parent)
+            temporary.replace(path)
+            return
+    raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
+
+
+def _make_folder(path: Path) -> None:
+    if path.is_dir():
+        return
+    _make_folder(path.parent)
+    # Another writer was quicker; or it is a file, which the next step reports.
+    with contextlib.suppress(FileExistsError):
+        path.mkdir(mode=_FOLDER_MODE)
+        _sync_folder(path.parent)
+
+
+def _sync_folder(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # SMB and some others have no sync for folders
+            raise
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def _translated(action: str, path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise _archive_error(action, path, error) from error
+
+
+def _archive_error(action: str, path: Path, error: OSError) -> ArchiveError:
+    return ArchiveError(f"cannot {action} {path}: {explained(error)}")
