@@ -1,4 +1,4 @@
-"""`DEBUG SLEEP`: the node tells its driver how long to block."""
+"""`DEBUG`: the node tells its driver how long to block, and the digest of its data."""
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
@@ -19,8 +19,9 @@ def turn(limits, *lines):
     return b"".join(reply for _, reply in ready.replies), ready.sleep_us
 
 
-def test_refused_by_default():
-    reply, sleep_us = turn(NodeLimits(), "DEBUG SLEEP 1")
+@pytest.mark.parametrize("line", ["DEBUG SLEEP 1", "DEBUG STATE"])
+def test_refused_by_default(line):
+    reply, sleep_us = turn(NodeLimits(), line)
     assert reply.startswith(b"-ERR DEBUG command not allowed")
     assert sleep_us == 0
 
@@ -34,8 +35,21 @@ def test_sleeps_without_reply():
     assert turn(ENABLED, "CLIENT REPLY OFF", "DEBUG SLEEP 1") == (b"", SECOND)
 
 
-@pytest.mark.parametrize("rest", ["SLEEP", "SLEEP x", "SLEEP -1", "SLEEP nan", "SLEEP 3", "RELOAD"])
+@pytest.mark.parametrize(
+    "rest", ["SLEEP", "SLEEP x", "SLEEP -1", "SLEEP nan", "SLEEP 3", "RELOAD", "STATE 1"]
+)
 def test_wrong_call(rest):
     reply, sleep_us = turn(ENABLED, f"DEBUG {rest}")
     assert reply.startswith(b"-ERR DEBUG ")
     assert sleep_us == 0
+
+
+def test_state_is_the_digest_of_the_applied_entries_in_the_same_turn():
+    cluster = Cluster(3, limits=ENABLED)
+    cluster.run_until_led()
+    for server in cluster.servers.values():
+        node = server.node
+        node.gateway.client_data(node.gateway.open_connection(), encode("debug", "state"), 0)
+        index, digest = node.state.last_applied, node.state.machine.digest().hex()
+        ((_, reply),) = node.take_ready(cluster.now).clients.replies
+        assert reply == f"*2\r\n:{index}\r\n$64\r\n{digest}\r\n".encode()

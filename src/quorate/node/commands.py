@@ -77,7 +77,7 @@ SERVER.add(
     subcommands={"get resetstat rewrite set": "admin", "help": ""},
 )
 SERVER.add("BGSAVE [SCHEDULE]", "admin noscript @quorate", "Takes a snapshot in the background.")
-SERVER.add("DEBUG subcommand [argument ...]", "admin noscript", "SLEEP blocks the node, for tests.")
+SERVER.add("DEBUG subcommand [argument ...]", "admin noscript", "SLEEP and STATE, for tests.")
 SERVER.add("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
 SERVER.add("LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot.")
 SERVER.add(

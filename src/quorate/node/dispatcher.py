@@ -17,7 +17,7 @@ from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
-from quorate.node.debug import parse_sleep_us
+from quorate.node.debug import debug_subcommand, describe_state, parse_sleep_us
 from quorate.node.guard import Guard
 from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
@@ -30,7 +30,7 @@ from quorate.node.requests import Request, Write
 from quorate.node.retry_notice import RetryNotice
 from quorate.node.transactions import QUEUED, Queue
 from quorate.replica.replica import Replica
-from quorate.wire.resp_reply import OK, encode_error
+from quorate.wire.resp_reply import OK, encode_error, encode_reply
 
 _TOO_LARGE_FOR_STRANGERS = encode_error("NOAUTH", "Authentication required.")
 
@@ -190,9 +190,7 @@ class Dispatcher:
     ) -> bytes:
         """Executes a command about the connection or the node; returns the reply."""
         if command.name == "debug":
-            longest_us = self._limits.debug_sleep_us
-            self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(arguments, longest_us))
-            return OK
+            return self._debug(arguments, connection.state)
         answer = self._commands.execute(
             command,
             arguments,
@@ -208,6 +206,13 @@ class Dispatcher:
             connection.unread.clear()
             connection.closing = True
         return answer.reply
+
+    def _debug(self, words: list[bytes], state: ConnectionState) -> bytes:
+        longest_us = self._limits.debug_sleep_us
+        if debug_subcommand(words, is_enabled=longest_us > 0) == b"STATE":
+            return encode_reply(describe_state(self._replica.state), state.protocol)
+        self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(words[2], longest_us))
+        return OK
 
     def _add_with_local_part(
         self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
