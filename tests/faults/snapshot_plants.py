@@ -74,8 +74,8 @@ def log_starts_with_wrong_term(patches):
     """It has the term of the snapshot, though the log keeps some entries before that."""
     compact = RaftLog.compact
 
-    def with_term_of_snapshot(self, snapshot, *, trailing_bytes):
-        compact(self, snapshot, trailing_bytes=trailing_bytes)
+    def with_term_of_snapshot(self, snapshot, **limits):
+        compact(self, snapshot, **limits)
         self.start = LogStart(self.start.index, snapshot.term)
 
     patches.setattr(RaftLog, "compact", with_term_of_snapshot)

@@ -49,6 +49,9 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     max_key_bytes: int | None = None
     max_value_bytes: int | None = None
     max_raft_state: int | str | None = None
+    archive: str | None = None
+    archive_hold: int | str | None = None
+    archive_keep_days: int | None = None
     log_format: str | None = None
     preview_level: bool | None = None
     enable_debug_command: bool | None = None

@@ -29,6 +29,8 @@ _COMMANDS = {
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",
+    "restore": "quorate.cli.restore",
+    "verify": "quorate.cli.verify",
     "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",

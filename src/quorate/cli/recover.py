@@ -6,16 +6,10 @@ from pathlib import Path
 
 import click
 
-from quorate.clerk.addresses import is_loopback
-from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import print_plain_table
+from quorate.cli.new_cluster import print_next_steps, read_new_cluster
 from quorate.cli.parameters import Directory, NodeNumber
-from quorate.cli.serve_options import (
-    ConfigError,
-    check_cluster_id,
-    check_own_address,
-    read_address,
-)
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.runtime.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
@@ -72,12 +66,7 @@ def recover(
     --force-new-cluster, this command only shows what the directory contains, so that you can
     compare the survivors, and what may be lost. If it was interrupted, run it again.
     """
-    try:
-        client = None if client is None else read_address(client, "--client")
-        peer = None if peer is None else read_address(peer, "--peer")
-        _check(cluster_id, client, peer)
-    except ConfigError as error:
-        raise CommandFailure(str(error), ExitStatus.USAGE) from error
+    client, peer = read_new_cluster(cluster_id, client, peer)
     if force_new_cluster and (cluster_id is None or client is None or peer is None):
         raise click.UsageError(
             "--force-new-cluster needs --cluster-id, --client and --peer: the new cluster's id and "
@@ -98,16 +87,6 @@ def recover(
         ) from error
     except StorageError as error:
         raise CommandFailure(str(error)) from error
-
-
-def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None:
-    if cluster_id is not None:
-        check_cluster_id(cluster_id, "--cluster-id")
-    for name, address in (("--client", client), ("--peer", peer)):
-        if address is not None:
-            check_own_address(address, name)
-    if client is not None and client == peer:
-        raise ConfigError(f"--client and --peer are both {client}: give them different ports")
 
 
 def _show(survivor: Survivor) -> None:
@@ -147,18 +126,4 @@ def _recover(disk: DirectoryDisk, cluster_id: str, member: Member, data_dir: Pat
         f"node {identity.node} is the only member of the new cluster {cluster_id}, with all its "
         f"data up to index {foundation.index - 1}"
     )
-    addresses = (member.client_address, member.peer_address)
-    insecure = "" if all(map(is_loopback, addresses)) else " --insecure"
-    click.echo(
-        f"start it:     quorate serve --id {identity.node} --data-dir {data_dir} "
-        f"--client {member.client_address} --peer {member.peer_address}{insecure}"
-    )
-    click.echo(
-        f"others join:  quorate serve --join {member.client_address} ..., each with an empty data "
-        "directory; then quorate member add"
-    )
-    if insecure:
-        click.echo(
-            "with TLS:     give --tls-dir and --admin-password-file in place of --insecure; nodes "
-            f"need certificates for the new id: quorate cert node --cluster {cluster_id} ..."
-        )
+    print_next_steps(cluster_id, member, data_dir)

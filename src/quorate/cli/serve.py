@@ -15,7 +15,12 @@ from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
 from quorate.cli.parameters import NodeNumber, Seconds, Size, WholeNumber
 from quorate.cli.rejoining import run_rejoining
-from quorate.cli.serve_options import ConfigError, ServeOptions, server_config
+from quorate.cli.serve_options import (
+    DEFAULT_ARCHIVE_HOLD_BYTES,
+    ConfigError,
+    ServeOptions,
+    server_config,
+)
 from quorate.kv.keyspace import LARGEST_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
@@ -243,6 +248,28 @@ _STOP_MARGIN_S = 6.0
     "KiB, MiB or GiB. With `never`, the node takes snapshots only on request.",
 )
 @click.option(
+    "--archive",
+    metavar="FOLDER|s3://BUCKET/PREFIX",
+    envvar="QUORATE_ARCHIVE",
+    help="Copy the log and snapshots there all the time, so that `quorate restore` can bring back "
+    "any moment. Give it on every node; the nodes may share one location.",
+)
+@click.option(
+    "--archive-hold",
+    metavar="SIZE",
+    type=Size(unbounded=0),
+    default=f"{DEFAULT_ARCHIVE_HOLD_BYTES // 2**20}MiB",
+    envvar="QUORATE_ARCHIVE_HOLD",
+    help="How much old log this node keeps, in memory and on disk, while the archive lacks it. "
+    "Beyond that, the archive gets a gap.",
+)
+@click.option(
+    "--archive-keep-days",
+    type=WholeNumber(1, 36_500),
+    envvar="QUORATE_ARCHIVE_KEEP_DAYS",
+    help="Remove from the archive what only older moments need. By default nothing is removed.",
+)
+@click.option(
     "--log-format",
     type=click.Choice(list(LOG_FORMATS)),
     default="text",
@@ -262,7 +289,7 @@ _STOP_MARGIN_S = 6.0
     "--enable-debug-command",
     is_flag=True,
     envvar="QUORATE_ENABLE_DEBUG_COMMAND",
-    help="Let any client block this node with DEBUG SLEEP. For tests only.",
+    help="Let any client block this node with DEBUG SLEEP or DEBUG STATE. For tests only.",
 )
 @click.option(
     "--stop-with-stdin",

@@ -25,12 +25,15 @@ from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.access import read_password
+from quorate.runtime.archiver import ArchiveSettings
 from quorate.runtime.directory_names import directory_name_problem
 from quorate.runtime.server import ServerConfig
+from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
+DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024
 _MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
 _MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
 _MAX_CLUSTER_ID_LENGTH = 64
@@ -72,6 +75,9 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     max_key_bytes: int
     max_value_bytes: int
     max_raft_state: int
+    archive: str | None
+    archive_hold: int
+    archive_keep_days: int | None
     preview_level: bool
     enable_debug_command: bool
 
@@ -130,6 +136,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
         join=join,
         tls=tls,
         exposure=exposure,
+        archive=_archive_settings(options),
         settings=NodeSettings(
             raft=_raft_settings(options),
             snapshots=SnapshotSettings(max_raft_state=options.max_raft_state),
@@ -405,4 +412,18 @@ def _raft_settings(options: ServeOptions) -> Settings:
         # As in the defaults: an unanswered AppendEntries is repeated well before an election.
         append_timeout_us=election_timeout_us // 2,
         spare_delay_us=SPARE_DELAY_US,
+        max_held_bytes=0 if options.archive is None else options.archive_hold,
     )
+
+
+def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
+    days = options.archive_keep_days
+    if options.archive is None:
+        if days is not None:
+            raise ConfigError("--archive-keep-days is for an archive: give --archive, or remove it")
+        return None
+    try:
+        store = open_store(options.archive)
+    except ValueError as error:
+        raise ConfigError(f"--archive: {error}") from error
+    return ArchiveSettings(store=store, keep_ms=None if days is None else days * 86_400_000)

@@ -19,7 +19,7 @@ from quorate.cli.formatting import (
 )
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
-from quorate.node.status import CertificateStatus, NodeStatus, SnapshotProgress
+from quorate.node.status import ArchiveStatus, CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
 from quorate.runtime.durations import format_duration
@@ -55,6 +55,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: those that it uses for new connections.
+        archive: as the node saw it last; None also without `--archive`.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
 
@@ -80,6 +81,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     build: str | None = None
     tls_mode: str | None = None
     certificates: tuple[CertificateStatus, ...] | None = None
+    archive: ArchiveStatus | None = None
     reachable: bool
 
 
@@ -90,8 +92,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
 def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool) -> None:
     """Shows the state of each given node.
 
-    That is its role, its term, how far its log is committed and applied, its snapshots, and when
-    its certificates expire. The exit status is 1 if no node answers.
+    That is its role, its term, how far its log is committed and applied, its snapshots, its
+    archive, and when its certificates expire. The exit status is 1 if no node answers.
     """
     reports = asyncio.run(_reports(servers, access, timeout))
     if as_json:
@@ -102,6 +104,9 @@ def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json:
             click.echo(f"\n{builds}")
         if (advice := advice_on_level(reports)) is not None:
             click.echo(f"\n{advice}")
+        for report in reports:
+            if report.archive is not None and report.archive.trouble:
+                click.echo(f"\nNode {report.id} cannot archive: {report.archive.trouble}")
     if not any(report.reachable for report in reports):
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
@@ -242,6 +247,20 @@ def format_progress(progress: SnapshotProgress) -> str:
     return format_share(progress.offset, progress.size)
 
 
+# ---------------------------------------------------------------------- the archive
+
+_ARCHIVE_HEADINGS = ("ID", "ARCHIVING", "RESTORABLE INDEX", "LAG", "ARCHIVE")
+
+
+def _archive_row(report: NodeReport) -> list[str]:
+    archive = report.archive
+    if archive is None:
+        return [str(report.id), "no", "-", "-", "-"]
+    duty = "failing" if archive.trouble else "writing" if archive.is_writer else "standby"
+    index = str(archive.restorable_index or "-")
+    return [str(report.id), duty, index, format_duration(archive.lag_ms), archive.location]
+
+
 # ---------------------------------------------------------------------- certificates
 
 _CERTIFICATE_HEADINGS = ("ID", "TLS", "KIND", "EXPIRES", "SUBJECT")
@@ -258,7 +277,7 @@ def _certificate_rows(report: NodeReport) -> list[list[str]]:
 def print_tables(
     reports: Sequence[NodeReport], file: IO[str], *, is_terminal: bool, width: int | None = None
 ) -> None:
-    """Prints tables of the nodes, and of snapshots and certificates of those that have answered.
+    """Prints tables of the nodes, and of the snapshots, archives and certificates that they have.
 
     Args:
         reports: one for each node.
@@ -278,6 +297,8 @@ def print_tables(
     tables: list[tuple[Row, list[list[str]], dict[int, str]]] = [(_HEADINGS, nodes, node_styles)]
     if snapshots:
         tables.append((_SNAPSHOT_HEADINGS, snapshots, {}))
+    if any(report.archive for report in answered):
+        tables.append((_ARCHIVE_HEADINGS, [_archive_row(report) for report in answered], {}))
     if any(report.certificates for report in answered):
         certificates = [row for report in answered for row in _certificate_rows(report)]
         tables.append((_CERTIFICATE_HEADINGS, certificates, {}))

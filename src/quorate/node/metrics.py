@@ -255,6 +255,16 @@ METRICS = (
         "By how much the data is newer than the newest snapshot; missing without one.",
         lambda node: _seconds(node.status.snapshot_age_ms),
     ),
+    Metric(
+        "quorate_archive_lag_seconds",
+        "With --archive: the archive may lack the writes of this last time.",
+        lambda node: _seconds(None if node.status.archive is None else node.status.archive.lag_ms),
+    ),
+    Metric(
+        "quorate_archive_failed",
+        "With --archive: 1 if this node cannot read or write the archive. It tries again.",
+        lambda node: None if node.status.archive is None else bool(node.status.archive.trouble),
+    ),
     # ------------------------------------------------------------------ memory and keys
     Metric(
         "process_resident_memory_bytes",

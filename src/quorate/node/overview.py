@@ -1,5 +1,6 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
+from collections.abc import Callable
 from typing import cast
 
 import msgspec
@@ -10,6 +11,7 @@ from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.levels import ClusterLevel
 from quorate.node.status import (
+    ArchiveStatus,
     LinkStatus,
     MemberStatus,
     NodeInfo,
@@ -51,6 +53,7 @@ class Overview:
 
     Attributes:
         info: see above.
+        describe_archive: set by the runtime of a node that has one.
     """
 
     def __init__(
@@ -63,6 +66,7 @@ class Overview:
     ) -> None:
         self._level = level
         self.info = info
+        self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self._replica = replica
         self._raft = replica.raft
         self._election_timeout_us = election_timeout_us
@@ -163,6 +167,7 @@ class Overview:
             build=info.build,
             tls_mode=info.tls_mode,
             certificates=info.list_certificates(),
+            archive=self.describe_archive(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

@@ -90,6 +90,24 @@ class CertificateStatus(msgspec.Struct, frozen=True):
     expires_ms: int
 
 
+class ArchiveStatus(msgspec.Struct, frozen=True):
+    """The archive, as a node with `--archive` saw it last.
+
+    Attributes:
+        location: of this cluster's part.
+        restorable_index: the latest moment that can be restored from it; 0 if none is known.
+        lag_ms: it may lack the writes of this last time; 0 if it has all that the node has.
+        is_writer: whether this node writes it; else the node stands by.
+        trouble: why this node cannot read or write it; empty if it can.
+    """
+
+    location: str
+    restorable_index: int
+    lag_ms: int
+    is_writer: bool
+    trouble: str
+
+
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node; `QUORATE.STATUS` answers it as JSON.
 
@@ -137,6 +155,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
+        archive: None without `--archive`.
     """
 
     id: int
@@ -177,6 +196,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     build: str = "interpreted"
     tls_mode: str = "off"
     certificates: tuple[CertificateStatus, ...] = ()
+    archive: ArchiveStatus | None = None
 
 
 class Statistics(msgspec.Struct):

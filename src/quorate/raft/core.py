@@ -181,6 +181,14 @@ class Raft(ServerState):
         self._persistence.compact(snapshot, size)
         self._outbox.release()
 
+    def hold_log(self, *, after: int) -> None:
+        """Keeps the entries after an index when snapshots cover them, up to `max_held_bytes`.
+
+        A snapshot from the leader may replace them all the same. Those up to the index are dropped
+        with the next snapshot.
+        """
+        self._persistence.held_after = after
+
     def snapshot_damaged(self, index: int, now: int) -> None:
         """Takes in that a snapshot of which a piece was to be sent is damaged on the disk.
 

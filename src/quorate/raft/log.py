@@ -182,7 +182,14 @@ class RaftLog:
             self._configurations.pop()
         self.configuration = self._configurations[-1][1]
 
-    def compact(self, snapshot: SnapshotMetadata, *, trailing_bytes: int) -> None:
+    def compact(
+        self,
+        snapshot: SnapshotMetadata,
+        *,
+        trailing_bytes: int,
+        held_after: int = 0,
+        max_held_bytes: int = 0,
+    ) -> None:
         """Removes entries that a snapshot covers, except the last `trailing_bytes` of them.
 
         If the log does not hold the snapshot's last entry, the snapshot replaces all entries: "If
@@ -193,10 +200,16 @@ class RaftLog:
         Args:
             snapshot: not older than the present one.
             trailing_bytes: of the covered entries that stay, headers included.
+            held_after: the entries after this index stay too, if the log has them all.
+            max_held_bytes: none of them stay for that reason if the covered ones have more bytes.
         """
         assert snapshot.index >= self.snapshot.index, "a snapshot replaces an older one"
         if self.term_at(snapshot.index) == snapshot.term:
             begin = self._trailing_start(snapshot.index, trailing_bytes)
+            if self.start.index <= held_after < begin and not self.has_more_than(
+                max_held_bytes, first=held_after + 1, last=snapshot.index
+            ):
+                begin = held_after
             term = self.term_at(begin)
             assert term is not None
             self._drop(begin - self.start.index)

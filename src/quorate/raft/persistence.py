@@ -32,11 +32,14 @@ class Persistence:
     def __init__(self, durable: DurableState, settings: Settings) -> None:
         self._max_write_bytes = settings.max_write_bytes
         self._trailing_bytes = settings.trailing_bytes
+        self._max_held_bytes = settings.max_held_bytes
+        self.held_after = durable.start.index
+        """See `Raft.hold_log`. After a start the holder may need everything."""
         self.current_term = durable.term
         self.voted_for = durable.voted_for
         self.log = RaftLog(durable.start, durable.snapshot, durable.entries)
         # A crash may have come between the snapshot and the write that shortens the log.
-        self.log.compact(durable.snapshot, trailing_bytes=settings.trailing_bytes)
+        self._shorten_log(durable.snapshot)
         self.snapshot_size = durable.snapshot_size
         """Bytes of the newest snapshot; 0 if there is none that could be sent."""
         self.previous_index = durable.snapshot.index
@@ -99,13 +102,21 @@ class Persistence:
             size: its bytes.
         """
         self.previous_index = self.log.snapshot.index
-        self.log.compact(snapshot, trailing_bytes=self._trailing_bytes)
+        self._shorten_log(snapshot)
         self.snapshot_size = size
         last_index = self.log.last_index
         self.durable_index = min(max(self.durable_index, snapshot.index), last_index)
         self._in_flight_last_index = min(self._in_flight_last_index, last_index)
         self._first_unwritten = min(
             max(self._first_unwritten, self.log.first_index), last_index + 1
+        )
+
+    def _shorten_log(self, snapshot: SnapshotMetadata) -> None:
+        self.log.compact(
+            snapshot,
+            trailing_bytes=self._trailing_bytes,
+            held_after=self.held_after,
+            max_held_bytes=self._max_held_bytes,
         )
 
     def lose_snapshot(self) -> None:

@@ -285,6 +285,11 @@ class ServerState:
         assert index <= self.commit_index
         return self.entry_at(index)
 
+    def committed_entries(self, first: int, last: int, max_bytes: int) -> tuple[Entry, ...]:
+        """Returns committed entries that the log holds: up to `max_bytes`, but at least one."""
+        assert last <= self.commit_index
+        return self._log.slice_bytes(first, max_bytes, last=last)
+
     def entry_at(self, index: int) -> Entry:
         """Returns an entry that the log holds, committed or not."""
         return self._log.slice(index, index)[0]

@@ -51,6 +51,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         max_chunk_bytes: of a snapshot in one InstallSnapshot. One is under way to each follower.
         trailing_bytes: of entries that stay in the log although a snapshot covers them, with their
             headers, so that a follower that is a little behind needs no snapshot.
+        max_held_bytes: of such entries that stay because of `Raft.hold_log`. If the holder needs
+            more, none stay for it.
         pre_vote: ask before raising the term (dissertation §9.6).
         check_quorum: a leader without a majority steps down, and votes are refused while a leader
             is heard (dissertation §6.2, §4.2.3).
@@ -72,6 +74,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     max_held_messages: int = 1024
     max_chunk_bytes: int = 512 * 1024
     trailing_bytes: int = 0
+    max_held_bytes: int = 0
     pre_vote: bool = True
     check_quorum: bool = True
     no_op: bool = True
@@ -104,6 +107,6 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         ):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1; got {getattr(self, name)}")
-        for name in ("trailing_bytes", "spare_delay_us"):
+        for name in ("trailing_bytes", "max_held_bytes", "spare_delay_us"):
             if getattr(self, name) < 0:
                 raise ValueError(f"{name} must not be negative; got {getattr(self, name)}")

@@ -261,6 +261,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Requests a snapshot of the present state, whether one is due or not."""
         self.taker.want_at_once()
 
+    def hold_log(self, *, after: int) -> None:
+        """Keeps the entries after an index for an archive; see `Raft.hold_log`."""
+        self._raft.hold_log(after=after)
+
     def snapshot_written(self, stored: StoredSnapshot | None, now: int) -> None:
         """Reports that a part of a snapshot is written.
 

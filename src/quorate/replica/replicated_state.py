@@ -40,6 +40,14 @@ def decode_level(data: bytes) -> LevelChange:
     return _level_decoder.decode(data)
 
 
+def decode_section(section: bytes) -> StateSection:
+    """Decodes a section of a snapshot, or raises `DecodeError`."""
+    try:
+        return _decoder.decode(section)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise DecodeError(f"not a section of a replicated state: {error}") from error
+
+
 def _assemble(
     head: tuple[int, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
 ) -> Iterator[bytes]:
@@ -165,17 +173,16 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._last_applied_term = entry.term
         self._time_ms = entry.time_ms
         self._sessions.expire(entry.time_ms)
-        if entry.kind == EntryKind.LEVEL:
-            change = decode_level(entry.data)
-            if change.level > self.latest_level:
-                raise UnknownLevelError(change.level, self.latest_level)
-            self._level = change.level
-            self._set_date(change.date_ms)
-        elif entry.kind == EntryKind.NO_OP and self._level > 1:
-            self._set_date(decode_date(entry.data))
-        self._enter(entry.index)
         if entry.kind != EntryKind.DATA:
+            self._date_offset_ms = self._date_offset_from(entry)
+            if entry.kind == EntryKind.LEVEL:
+                level = decode_level(entry.data).level
+                if level > self.latest_level:
+                    raise UnknownLevelError(level, self.latest_level)
+                self._level = level
+            self._enter(entry.index)
             return ()
+        self._enter(entry.index)
         try:
             operations = decode_batch(entry.data)
         except DecodeError as error:
@@ -209,10 +216,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         Raises:
             ValueError: the bytes are not the next section. The state is then undefined.
         """
-        try:
-            contents = _decoder.decode(section)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise DecodeError(f"not a section of a replicated state: {error}") from error
+        contents = decode_section(section)
         is_next = contents.number == self._sections + 1 and not self._is_restored
         if not is_next or (self._sections > 0 and contents.head != self._restored_head):
             raise DecodeError(f"section {contents.number} of a replicated state is out of place")
@@ -224,6 +228,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             self._machine.restore(part)
         self._sections = contents.number
         self._is_restored = contents.is_last
+
+    def begin_new_history(self, *, index: int, term: int) -> None:
+        """Makes this the state of a new cluster as of an entry: its data stay, its sessions end."""
+        assert index > self._last_applied, "the data remember at which indices they changed"
+        self._sessions.end_all()
+        self._last_applied, self._last_applied_term = index, term
 
     def free(self) -> bool:
         """Frees some memory of what commands have removed. Returns whether there is more."""
@@ -254,9 +264,21 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         if self._level > 1 and self._leveled is not None:
             self._leveled.set_date(max(time_ms, self._time_ms) + self._date_offset_ms)
 
-    def _set_date(self, date_ms: int) -> None:
-        """Moves the date on to this one; it never goes back."""
-        self._date_offset_ms = max(self._date_offset_ms, date_ms - self._time_ms)
+    def date_of(self, entry: Entry) -> int | None:
+        """Returns the `date_ms` that the next entry would give; None at level 1, which has none."""
+        if self._level == 1 and entry.kind != EntryKind.LEVEL:
+            return None
+        return entry.time_ms + self._date_offset_from(entry)
+
+    def _date_offset_from(self, entry: Entry) -> int:
+        """Returns the date minus cluster time from the next entry on. The date never goes back."""
+        if entry.kind == EntryKind.LEVEL:
+            told_ms = decode_level(entry.data).date_ms
+        elif entry.kind == EntryKind.NO_OP and self._level > 1:
+            told_ms = decode_date(entry.data)
+        else:
+            return self._date_offset_ms
+        return max(self._date_offset_ms, told_ms - entry.time_ms)
 
     @property
     def next_deadline_ms(self) -> int | None:

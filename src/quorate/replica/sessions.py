@@ -98,6 +98,11 @@ class SessionTable:
                 return
             self._end(longest_idle)
 
+    def end_all(self) -> None:
+        """Ends all sessions."""
+        for session in list(self._sessions.values()):
+            self._end(session)
+
     def open_session(
         self, request: OpenSession, *, index: int, time_ms: int
     ) -> OpenedSession | RefusedSession:

@@ -2,7 +2,7 @@
 
 import errno
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
 from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
@@ -10,6 +10,8 @@ from quorate.runtime.ask import leader_among
 from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import expiry_warnings
 from quorate.runtime.own_addresses import unreachable_reason
+
+ARCHIVE_LAG_WARNING_MS = 60_000
 
 _NO_TROUBLES: Mapping[str, str] = MappingProxyType({})
 
@@ -57,10 +59,22 @@ def explanation(
     lines += [*_hidden_nodes(members, has_leader=True), *_broken_links(members)]
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
-    lines += expiry_warnings(members)
+    lines += [*expiry_warnings(members), *_archive_warnings(members)]
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, True
+
+
+def _archive_warnings(members: Sequence[NodeStatus]) -> Iterator[str]:
+    for status in members:
+        archive = status.archive
+        if archive is not None and archive.trouble:
+            yield f"node {status.id} cannot archive: {archive.trouble}"
+        elif archive is not None and archive.lag_ms > ARCHIVE_LAG_WARNING_MS:
+            yield (
+                f"the archive of node {status.id} lacks the last {format_duration(archive.lag_ms)}"
+                f": unless a snapshot is being copied, {archive.location} is too slow or hangs"
+            )
 
 
 # --------------------------------------------------------------------- reachability

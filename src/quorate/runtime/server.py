@@ -24,6 +24,7 @@ from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
+from quorate.runtime.archiver import Archiver, ArchiveSettings
 from quorate.runtime.ask import AccessRefusedError
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
@@ -96,6 +97,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         settings: limits and timeouts.
         tls: None for plain text.
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
+        archive: None for no archive.
     """
 
     node: NodeId
@@ -112,6 +114,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""
+    archive: ArchiveSettings | None = None
 
     @property
     def segment_size(self) -> int:
@@ -290,6 +293,7 @@ async def _run(
         save_users=store.remember_users,
         tls=tls,
     )
+    archiver = None if config.archive is None else Archiver(config.archive, node, store)
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)
@@ -305,6 +309,8 @@ async def _run(
             await peers.accept(links.incoming_protocol)
             _log_start(info, identity.node)
             driver.start()
+            if archiver is not None:
+                archiver.start()
             if is_founding:
                 await _found(config, driver, identity, partial(_access, config, tls), stop)
             await stop.wait()
@@ -312,6 +318,8 @@ async def _run(
     driver.stop()
     peers.close()
     await links.close()
+    if archiver is not None:
+        await archiver.stop(writes_rest=stop.failure is None)
     if stop.failure is not None:
         raise stop.failure
     log.info("node %d has stopped", identity.node)

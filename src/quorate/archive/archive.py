@@ -1,0 +1,143 @@
+"""The objects of one cluster's archive: lists, reads, writes and removes them.
+
+Committed entries are equal on all nodes and never change. So any node may write any of them, and
+pieces may overlap. This module does not know which objects are needed.
+"""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from quorate.archive import names
+from quorate.archive.errors import DamageError, reading
+from quorate.archive.names import ArchivedSnapshot, Piece
+from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
+from quorate.archive.piece_file import PieceContents, decode_piece, encode_piece
+from quorate.replica.replicated_state import decode_section
+from quorate.storage.disk import Readable
+from quorate.storage.readables import ReadableBytes
+from quorate.storage.snapshot_file import read_sections
+
+
+class _Label(msgspec.Struct):
+    cluster_id: str
+
+
+class Archive:
+    """One cluster's archive. Any thread may use it. Its methods raise `ArchiveError`.
+
+    Args:
+        store: where it is kept.
+        cluster_id: of its cluster.
+        folder: in the store; by default the one in which nodes write it.
+
+    Attributes:
+        cluster_id: see above.
+        location: for messages.
+    """
+
+    def __init__(self, store: ObjectStore, cluster_id: str, folder: str | None = None) -> None:
+        self._store = store
+        self._folder = names.folder_of(cluster_id) if folder is None else folder
+        self.cluster_id = cluster_id
+        self.location = store.location(self._folder.removesuffix("/"))
+
+    def location_of(self, part: Piece | ArchivedSnapshot) -> str:
+        return self._store.location(self._folder + part.name)
+
+    def pieces(self, *, ending_from: int = 0) -> Iterator[Piece]:
+        """Lists the pieces that end with this entry or a later one, by their last entries."""
+        found = self._objects(names.LOG, names.before_pieces(ending_from))
+        return filter(None, map(names.parse_piece, found))
+
+    def snapshots(self, *, ending_from: int = 0) -> list[ArchivedSnapshot]:
+        """Lists the snapshots that end with this entry or a later one, the oldest first."""
+        found = self._objects(names.SNAPSHOTS, names.before_snapshots(ending_from))
+        return list(filter(None, map(names.parse_snapshot, found)))
+
+    def _objects(self, folder: str, after: str) -> Iterator[StoredObject]:
+        for name, size in self._store.objects(self._folder + folder, after=self._folder + after):
+            yield StoredObject(name.removeprefix(self._folder), size)
+
+    def read_piece(self, piece: Piece) -> PieceContents:
+        """Raises `DamageError` if the piece is not what was written."""
+        data = self._store.read(self._folder + piece.name)
+        if data is None:
+            raise DamageError(f"{self.location_of(piece)} was removed while the archive was read")
+        return decode_piece(data, piece, self.location_of(piece))
+
+    def open_snapshot(
+        self, snapshot: ArchivedSnapshot
+    ) -> contextlib.AbstractContextManager[Readable]:
+        return self._store.open(self._folder + snapshot.name)
+
+    def add_label(self) -> None:
+        """Writes the object by which readers find the archive."""
+        label = msgspec.json.encode(_Label(self.cluster_id)) + b"\n"
+        self._store.put(self._folder + names.LABEL, ReadableBytes(label))
+
+    def add_piece(self, contents: PieceContents, writer: str) -> Piece:
+        data = encode_piece(contents)
+        piece = Piece(contents.entries[0].index, contents.entries[-1].index, writer, len(data))
+        self._store.put(self._folder + piece.name, ReadableBytes(data))
+        return piece
+
+    def add_snapshot(
+        self, file: Readable, location: str, writer: str, *, clock_offset_ms: int
+    ) -> ArchivedSnapshot:
+        """Checks a snapshot file of a node, and copies it.
+
+        Args:
+            file: the snapshot.
+            location: names it in errors.
+            writer: the node; see `names`.
+            clock_offset_ms: see `PieceContents`.
+        """
+        with reading(location):
+            sections = read_sections(file, location)
+            head = decode_section(next(sections, b"")).head
+            for _ in sections:
+                pass
+        date_ms = head.time_ms + (clock_offset_ms if head.level == 1 else head.date_offset_ms)
+        snapshot = ArchivedSnapshot(head.last_applied, date_ms, writer, file.size)
+        self._store.put(self._folder + snapshot.name, file)
+        return snapshot
+
+    def remove(self, parts: Sequence[Piece | ArchivedSnapshot]) -> None:
+        self._store.remove([self._folder + part.name for part in parts])
+
+
+def find_archive(store: ObjectStore) -> Archive:
+    """Returns the archive that a store is, or the only one in it.
+
+    Raises:
+        ArchiveError: there is none, or there are several.
+    """
+    if (itself := _labelled(store, "")) is not None:
+        return itself
+    found = list(filter(None, (_labelled(store, f"{folder}/") for folder in store.folders())))
+    if len(found) > 1:
+        choices = ", ".join(archive.location for archive in found)
+        raise ArchiveError(
+            f"{store.location('')} has the archives of several clusters: give one of {choices}"
+        )
+    if not found:
+        raise ArchiveError(
+            f"there is no archive in {store.location('')}: give the location that the nodes have "
+            "as --archive (`quorate status` shows it), or a file of `quorate backup`"
+        )
+    return found[0]
+
+
+def _labelled(store: ObjectStore, folder: str) -> Archive | None:
+    label = store.read(folder + names.LABEL)
+    if label is None:
+        return None
+    try:
+        return Archive(store, msgspec.json.decode(label, type=_Label).cluster_id, folder)
+    except ValueError as error:
+        raise DamageError(
+            f"{store.location(folder + names.LABEL)} is damaged: write "
+            '{"cluster_id": "ID"} into it, with the id of the cluster'
+        ) from error

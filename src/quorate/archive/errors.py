@@ -1,0 +1,37 @@
+"""What can be wrong with the contents of an archive or a backup."""
+
+import contextlib
+from collections.abc import Iterator
+
+from quorate.archive.object_store import ArchiveError
+from quorate.replica.replicated_state import UnknownLevelError
+from quorate.storage.errors import CorruptionError, UnsupportedFormatError
+
+
+class DamageError(ArchiveError):
+    """An object is not what was written. Others may hold the same entries."""
+
+
+class NoSuchMomentError(ArchiveError):
+    """The archive does not have the moment; the text names the nearest ones."""
+
+
+class LaterReleaseError(ArchiveError):
+    """A later release has written an object."""
+
+    def __init__(self, location: str) -> None:
+        super().__init__(f"a later release of Quorate has written {location}: use that release")
+
+
+@contextlib.contextmanager
+def reading(location: str) -> Iterator[None]:
+    """Replaces errors whose advice is meant for the operator of a data directory."""
+    try:
+        yield
+    except CorruptionError as error:
+        text = f"{location} is damaged at byte {error.offset}: {error.reason}"
+        raise DamageError(text) from error
+    except (UnsupportedFormatError, UnknownLevelError) as error:
+        raise LaterReleaseError(location) from error
+    except ValueError as error:  # the checksums are right, but the bytes cannot be decoded
+        raise DamageError(f"{location} is damaged: {error}") from error

@@ -1,0 +1,81 @@
+"""Finds one moment in an archive: exactly that one, or an error that names the nearest ones."""
+
+from dataclasses import dataclass
+
+from quorate.archive.errors import NoSuchMomentError
+from quorate.archive.names import ArchivedSnapshot, format_date
+from quorate.archive.reader import ArchiveReader
+from quorate.archive.replay import Position, Replay
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Moment:
+    """The state after the entry with an index, or the state at a date."""
+
+    index: int | None = None
+    date_ms: int | None = None
+
+    def is_before(self, snapshot: ArchivedSnapshot) -> bool:
+        if self.date_ms is not None:
+            return self.date_ms < snapshot.date_ms
+        return self.index is not None and self.index < snapshot.last
+
+    def __str__(self) -> str:
+        if self.index is not None:
+            return f"index {self.index}"
+        return "its latest moment" if self.date_ms is None else format_date(self.date_ms)
+
+
+LATEST = Moment()
+"""The state after the last entry in the archive."""
+
+
+def replay_moment(reader: ArchiveReader, moment: Moment) -> Replay:
+    """Returns the state at a moment. `reader.damage` names damage that it has gone around.
+
+    Raises:
+        NoSuchMomentError: the moment is outside the archive, in a gap, or behind damage.
+        ArchiveError: the archive cannot be read.
+    """
+    snapshots = reader.archive.snapshots()
+    following = next(filter(moment.is_before, snapshots), None)
+    earlier = snapshots if following is None else snapshots[: snapshots.index(following)]
+    until = following.last if moment.index is None and following is not None else moment.index
+    while True:
+        snapshot = earlier[-1] if earlier else None
+        stretch = reader.stretch(after=0 if snapshot is None else snapshot.last, until=until)
+        last = max(stretch.last, snapshots[-1].last if snapshots else 0)
+        needed = last if moment == LATEST else moment.index
+        if needed is not None and stretch.reach < needed:  # refused before much is read
+            raise _refusal(reader, moment, Position(stretch.reach), following, last)
+        replay = Replay() if snapshot is None else reader.load(snapshot)
+        if replay is not None:
+            break
+        earlier = earlier[:-1]
+    is_reached = reader.play(replay, stretch, until=needed or until, until_ms=moment.date_ms)
+    # Without a later entry, the archive cannot tell that nothing has happened until a date.
+    if replay.index == 0 or not (is_reached or replay.date_ms == moment.date_ms):
+        raise _refusal(reader, moment, replay.position, following, last)
+    return replay
+
+
+def _refusal(
+    reader: ArchiveReader,
+    wanted: Moment,
+    reached: Position,
+    following: ArchivedSnapshot | None,
+    last_index: int,
+) -> NoSuchMomentError:
+    if reached.index == 0:
+        reason = "`quorate verify` shows the moments that it has"
+    elif following is not None:
+        after = Position(following.last, following.date_ms)
+        reason = f"the nearest moments are {reached} and {after}: give one of them as --at"
+    elif last_index > reached.index:
+        reason = f"nothing after {reached} can be restored: give --at {reached.index}"
+    else:
+        reason = f"it ends with {reached}: leave out --at to take that"
+    damage = "".join(f". {text}" for text in reader.damage)
+    return NoSuchMomentError(
+        f"the archive {reader.archive.location} does not have {wanted}; {reason}{damage}"
+    )

@@ -1,0 +1,106 @@
+"""The names of an archive's objects. A listing alone tells which moments can be restored.
+
+    archive.json
+    log/00000000/0012/0000000000124711-0000000000124650-e13fe0ff.log
+    snapshots/0000000000120000-20261225T213522.123Z-e13fe0ff.snapshot
+
+A piece of the log is named by its last entry first, so that "all pieces after index N" is a range
+of names. The folders above it are the first digits of that index; none gets very many entries. The
+last part of a name is the *writer*, the beginning of a node's data id. So two nodes never write one
+name.
+"""
+
+import re
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+from urllib.parse import quote
+
+from quorate.archive.object_store import StoredObject
+
+LABEL = "archive.json"
+LOG = "log/"
+SNAPSHOTS = "snapshots/"
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND = timedelta(milliseconds=1)
+_piece = re.compile(r"log/\d{8}/\d{4}/(\d{16})-(\d{16})-(\w{8})\.log", re.ASCII).fullmatch
+_snapshot = re.compile(r"snapshots/(\d{16})-([\dT.]{19}Z)-(\w{8})\.snapshot", re.ASCII).fullmatch
+
+
+class Piece(NamedTuple):
+    """An object with the entries from `first` to `last`, of `size` bytes."""
+
+    first: int
+    last: int
+    writer: str
+    size: int
+
+    @property
+    def name(self) -> str:
+        return f"{before_pieces(self.last)}-{self.first:016d}-{self.writer}.log"
+
+
+class ArchivedSnapshot(NamedTuple):
+    """A snapshot file of `size` bytes. Its last entry has the index `last` and this date."""
+
+    last: int
+    date_ms: int
+    writer: str
+    size: int
+
+    @property
+    def name(self) -> str:
+        date = format_date(self.date_ms).replace("-", "").replace(":", "")
+        return f"{before_snapshots(self.last)}-{date}-{self.writer}.snapshot"
+
+
+def before_pieces(last: int) -> str:
+    """Returns a name right before those of the pieces that end with this entry."""
+    digits = f"{last:016d}"
+    return f"{LOG}{digits[:8]}/{digits[8:12]}/{digits}"
+
+
+def before_snapshots(last: int) -> str:
+    """Returns a name right before those of the snapshots that end with this entry."""
+    return f"{SNAPSHOTS}{last:016d}"
+
+
+def parse_piece(found: StoredObject) -> Piece | None:
+    """Returns None for an object of another kind, such as a note of an operator."""
+    match = _piece(found.name)
+    if match is None:
+        return None
+    piece = Piece(int(match[2]), int(match[1]), match[3], found.size)
+    return piece if piece.name == found.name and 0 < piece.first <= piece.last else None
+
+
+def parse_snapshot(found: StoredObject) -> ArchivedSnapshot | None:
+    """Returns None for an object of another kind."""
+    match = _snapshot(found.name)
+    if match is None:
+        return None
+    try:
+        date = datetime.fromisoformat(match[2])
+    except ValueError:
+        return None
+    return ArchivedSnapshot(int(match[1]), milliseconds_of(date), match[3], found.size)
+
+
+def writer_of(data_id: str) -> str:
+    return data_id[:8]
+
+
+def folder_of(cluster_id: str) -> str:
+    """Returns the folder of a cluster's archive. An id may be any text."""
+    return re.sub(r"^\.", "%2E", quote(cluster_id, safe="")) + "/"
+
+
+def format_date(date_ms: int) -> str:
+    """Formats a date as in `2026-12-25T21:35:22.123Z`."""
+    date = _EPOCH + date_ms * _MILLISECOND
+    return date.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def milliseconds_of(date: datetime) -> int:
+    """Returns the whole milliseconds since 1970 of a date with a time zone."""
+    return (date - _EPOCH) // _MILLISECOND

@@ -1,0 +1,78 @@
+"""Writes the data directory of the only node of a new cluster, with the data of a replayed state.
+
+The new cluster has no sessions. That is not enough: a session's id is the index of the entry that
+opened it, and the old cluster went on after the restored moment. If the new one went on from there
+too, it would give a client's old id to another client, and take the writes of one for repetitions
+of the other's. So its log begins at an index that no earlier cluster has reached: the date in
+microseconds. No cluster commits a million entries a second.
+"""
+
+from itertools import islice
+
+from quorate.archive.replay import Replay
+from quorate.raft.configuration import Configuration, Member
+from quorate.raft.snapshot import SnapshotMetadata
+from quorate.storage.disk import Disk
+from quorate.storage.errors import IdentityError
+from quorate.storage.identity import Identity, has_identity, save_identity
+from quorate.storage.segments import segment_numbers
+from quorate.storage.snapshots import SnapshotPart, Snapshots, named_snapshots
+from quorate.storage.users_file import save_users
+from quorate.storage.wal import WriteAheadLog
+
+_LEAST_JUMP = 10**9
+"""For a clock that is behind."""
+_FIRST_TERM = 1
+_SECTIONS_PER_PART = 16
+
+
+def check_is_unused(disk: Disk) -> None:
+    """Raises `IdentityError` if a directory holds data of a node."""
+    if has_identity(disk) or named_snapshots(disk) or segment_numbers(disk):
+        raise IdentityError(
+            f"{disk.location('')} holds data of a node: give an empty directory, or move this one "
+            "away"
+        )
+
+
+def write_new_cluster(
+    disk: Disk, replay: Replay, *, cluster_id: str, member: Member, date_ms: int
+) -> int:
+    """Writes the directory, durably. After a crash no node starts on it.
+
+    Args:
+        disk: the directory; it has passed `check_is_unused`.
+        replay: becomes the state of the new cluster.
+        cluster_id: its id.
+        member: its only node.
+        date_ms: what this machine's clock shows.
+
+    Returns:
+        The index after which the new cluster's log begins.
+
+    Raises:
+        StorageError: the directory cannot be written.
+    """
+    state = replay.state
+    index = max(date_ms // 1000 * 1_000_000, replay.index + _LEAST_JUMP)
+    state.begin_new_history(index=index, term=_FIRST_TERM)
+    metadata = SnapshotMetadata(index, _FIRST_TERM, state.time_ms, Configuration(voters=(member,)))
+    snapshots = Snapshots(disk, None)
+    try:
+        sections, is_first, is_last = filter(None, state.snapshot()), True, False
+        while not is_last:
+            some = tuple(islice(sections, _SECTIONS_PER_PART))
+            is_last = len(some) < _SECTIONS_PER_PART
+            snapshots.write(SnapshotPart(metadata, some, is_first=is_first, is_last=is_last))
+            is_first = False
+        snapshots.check(index)
+    finally:
+        snapshots.close()
+    if replay.machine.users.index:  # else a node would need no login until it has read the snapshot
+        save_users(disk, replay.machine.users)
+    WriteAheadLog.create(disk)
+    save_identity(
+        disk,
+        Identity(cluster_id=cluster_id, node=member.id, data_id=member.data_id, members=(member,)),
+    )
+    return index

@@ -1,0 +1,153 @@
+"""Replays parts of an archive, and goes around damage where other objects hold the same."""
+
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
+from typing import NamedTuple
+
+from quorate.archive.archive import Archive
+from quorate.archive.errors import DamageError
+from quorate.archive.names import ArchivedSnapshot, Piece
+from quorate.archive.piece_file import PieceContents
+from quorate.archive.replay import Replay
+from quorate.archive.runs import Runs
+
+ReadPiece = Callable[[Piece], PieceContents | DamageError]
+ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | DamageError, None, None]]
+"""Like `map`; it may read ahead in threads."""
+
+
+class Stretch(NamedTuple):
+    """The log after some index.
+
+    Attributes:
+        pieces: ordered by their first entries.
+        reach: up to where they have no gap, by their names.
+        last: the latest entry in them; 0 if there are none.
+    """
+
+    pieces: list[Piece]
+    reach: int
+    last: int
+
+
+def _one_by_one(
+    read: ReadPiece, pieces: Iterable[Piece]
+) -> Generator[PieceContents | DamageError, None, None]:
+    yield from map(read, pieces)
+
+
+class ArchiveReader:
+    """Reads one archive. Its methods raise `ArchiveError` for everything but damage.
+
+    Args:
+        archive: see below.
+        read_all: reads pieces.
+        on_progress: called with a short text on what is being read.
+
+    Attributes:
+        archive: to be read.
+        damage: a text on each damaged object that was met.
+    """
+
+    def __init__(
+        self,
+        archive: Archive,
+        *,
+        read_all: ReadAll = _one_by_one,
+        on_progress: Callable[[str], None] = lambda _text: None,
+    ) -> None:
+        self.archive = archive
+        self.damage: list[str] = []
+        self._read_all = read_all
+        self._on_progress = on_progress
+
+    def stretch(self, *, after: int, until: int | None) -> Stretch:
+        """Lists the log after an index, at least up to another one; None for all of it."""
+        runs, pieces = Runs(), []
+        for piece in self.archive.pieces(ending_from=after + 1):
+            if until is not None and piece.first > until <= runs.reach(after):
+                break
+            runs.add(piece.first, piece.last)
+            pieces.append(piece)
+        return Stretch(sorted(pieces), runs.reach(after), runs.last)
+
+    def load(self, snapshot: ArchivedSnapshot) -> Replay | None:
+        """Reads a snapshot; None if it is damaged."""
+        self._on_progress(f"reading the snapshot of index {snapshot.last}")
+        location = self.archive.location_of(snapshot)
+        try:
+            with self.archive.open_snapshot(snapshot) as file:
+                replay = Replay.of_snapshot(file, location, date_ms=snapshot.date_ms)
+        except DamageError as error:
+            self.note_damage(str(error))
+            return None
+        if replay.index != snapshot.last:
+            self.note_damage(f"{location} is damaged: it does not hold what its name says")
+            return None
+        return replay
+
+    def play(
+        self, replay: Replay, stretch: Stretch, *, until: int | None, until_ms: int | None = None
+    ) -> bool:
+        """Applies entries until one is too late or the next one is missing.
+
+        Args:
+            replay: is changed.
+            stretch: the log after it.
+            until: the index of the last entry to apply.
+            until_ms: no entry with a later date is applied.
+
+        Returns:
+            Whether one of these two limits was reached.
+        """
+        last = stretch.reach if until is None else min(stretch.reach, until)
+        pieces = [piece for piece in stretch.pieces if piece.first <= last]
+        farthest: PieceContents | None = None
+        with closing(self._read_all(self._read, pieces)) as all_contents:
+            for piece, contents in zip(pieces, all_contents, strict=True):
+                if isinstance(contents, DamageError):
+                    self.note_damage(str(contents))
+                elif piece.first <= replay.index + 1 and self._agrees(piece, contents, farthest):
+                    if self._play_piece(replay, piece, contents, last, until_ms):
+                        return True
+                    if farthest is None or piece.last > farthest.entries[-1].index:
+                        farthest = contents
+        return replay.index == until
+
+    def note_damage(self, text: str) -> None:
+        if text not in self.damage:
+            self.damage.append(text)
+
+    def _read(self, piece: Piece) -> PieceContents | DamageError:
+        try:
+            return self.archive.read_piece(piece)
+        except DamageError as error:
+            return error
+
+    def _agrees(self, piece: Piece, contents: PieceContents, earlier: PieceContents | None) -> bool:
+        """Whether a piece equals one that begins no later, where both have entries."""
+        shared = (
+            () if earlier is None else earlier.entries[piece.first - earlier.entries[0].index :]
+        )
+        if all(one == other for one, other in zip(shared, contents.entries, strict=False)):
+            return True
+        location = self.archive.location_of(piece)
+        self.note_damage(f"{location} contradicts the piece before it: two clusters have written")
+        return False
+
+    def _play_piece(
+        self, replay: Replay, piece: Piece, contents: PieceContents, last: int, until_ms: int | None
+    ) -> bool:
+        """Applies the entries up to `last`; returns whether one was later than `until_ms`."""
+        self._on_progress(f"replaying the log at index {replay.index}")
+        location = self.archive.location_of(piece)
+        for entry in contents.entries[replay.index + 1 - piece.first : last + 1 - piece.first]:
+            date_ms = replay.date_of(entry, contents.clock_offset_ms)
+            if until_ms is not None and date_ms > until_ms:
+                return True
+            try:
+                replay.apply(entry, date_ms, location)
+            except DamageError as error:
+                self.note_damage(str(error))
+                break
+        return False

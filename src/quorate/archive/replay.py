@@ -1,0 +1,109 @@
+"""The state of a cluster outside of a node: a snapshot is read, and entries are applied to it."""
+
+from dataclasses import dataclass
+from typing import Self, cast
+
+from quorate.archive.errors import DamageError, LaterReleaseError, reading
+from quorate.archive.names import format_date
+from quorate.kv.keys import INTERNAL
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Query
+from quorate.kv.replies import Reply
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.replicated_state import ReplicatedState, decode_level
+from quorate.replica.sessions import SessionTable
+from quorate.replica.settings import SessionLimits
+from quorate.storage.disk import Readable
+from quorate.storage.snapshot_file import read_sections
+from quorate.wire.announcement import LEVELS
+
+_KEYSPACE = Query(INTERNAL.commands[b"KEYSPACE"], [b"KEYSPACE"])
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """An entry's index, and its date if that is known."""
+
+    index: int
+    date_ms: int | None = None
+
+    def __str__(self) -> str:
+        date = "" if self.date_ms is None else f" ({format_date(self.date_ms)})"
+        return f"index {self.index}{date}"
+
+
+class Replay:
+    """What every node held at one index; at first, that of a new cluster.
+
+    Attributes:
+        state: with the sessions.
+        machine: the data in it.
+        date_ms: of the last entry; None if that is not known.
+    """
+
+    def __init__(self) -> None:
+        self.machine = KeyValueMachine()
+        self.state: ReplicatedState[Query, Reply] = ReplicatedState(
+            self.machine, SessionTable(SessionLimits()), latest_level=LEVELS.highest
+        )
+        self.date_ms: int | None = None
+
+    @classmethod
+    def of_snapshot(cls, file: Readable, location: str, *, date_ms: int | None = None) -> Self:
+        """Reads a snapshot file, which `location` names in errors.
+
+        Args:
+            file: the snapshot.
+            location: see above.
+            date_ms: of its last entry, for level 1.
+
+        Raises:
+            DamageError: it is not what was written.
+            LaterReleaseError: this release cannot read it.
+        """
+        replay = cls()
+        with reading(location):
+            for section in read_sections(file, location):
+                replay.state.restore(section)
+        if not replay.state.is_restored:
+            raise DamageError(f"{location} is damaged: the state in it ends too early")
+        replay.date_ms = date_ms if replay.state.level == 1 else replay.state.date_ms
+        return replay
+
+    @property
+    def index(self) -> int:
+        """Of the last entry."""
+        return self.state.last_applied
+
+    @property
+    def position(self) -> Position:
+        return Position(self.index, self.date_ms)
+
+    @property
+    def keys(self) -> int:
+        """How many keys all databases have."""
+        databases = cast(list[tuple[int, int, int]], self.state.query(_KEYSPACE))
+        return sum(keys for keys, _, _ in databases)
+
+    def date_of(self, entry: Entry, clock_offset_ms: int) -> int:
+        """Returns the date of the next entry; see `PieceContents` for the offset."""
+        date_ms = self.state.date_of(entry)
+        if date_ms is None:
+            return max(self.date_ms or 0, entry.time_ms + clock_offset_ms)
+        return date_ms
+
+    def apply(self, entry: Entry, date_ms: int, location: str) -> None:
+        """Applies the next entry, which has this date and comes from `location`.
+
+        Raises:
+            DamageError: it belongs to another history. Nothing was changed.
+            LaterReleaseError: it sets a level that this release does not know.
+        """
+        if entry.time_ms < self.state.time_ms:
+            raise DamageError(f"{location} does not continue the entries before it")
+        if entry.kind is EntryKind.LEVEL and decode_level(entry.data).level > LEVELS.highest:
+            raise LaterReleaseError(location)
+        self.state.apply(entry)
+        self.date_ms = date_ms
+        while self.state.free():
+            pass

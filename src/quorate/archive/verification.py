@@ -1,0 +1,101 @@
+"""Reads an archive through: replays all of its log, and compares the state with each snapshot."""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from quorate.archive.moments import Moment
+from quorate.archive.names import ArchivedSnapshot
+from quorate.archive.reader import ArchiveReader
+from quorate.archive.replay import Position, Replay
+
+
+class Span(NamedTuple):
+    """Every moment from `first` to `last` can be restored."""
+
+    first: Position
+    last: Position
+
+
+@dataclass
+class Findings:
+    """What an archive holds. `ArchiveReader.damage` has the damaged objects.
+
+    Attributes:
+        spans: in order; there is a gap between two of them.
+        end: the state at the end of the last span.
+        last_index: of the latest entry in any object. If that is after the last span, a gap ends
+            the archive.
+    """
+
+    spans: list[Span] = field(default_factory=list)
+    end: Replay | None = None
+    last_index: int = 0
+
+    @property
+    def gaps(self) -> list[tuple[int, int]]:
+        """The first and the last index of each run of moments that cannot be restored."""
+        ends = [span.last.index for span in self.spans]
+        beginnings = [*(span.first.index for span in self.spans[1:]), self.last_index + 1]
+        pairs = zip(ends, beginnings, strict=False)
+        return [(end + 1, beginning - 1) for end, beginning in pairs if end + 1 < beginning]
+
+
+def verify_archive(reader: ArchiveReader, *, since: Moment | None = None) -> Findings:
+    """Reads all that is needed for the moments from `since` on; by default, for all moments.
+
+    Raises:
+        ArchiveError: the archive cannot be read.
+    """
+    snapshots = reader.archive.snapshots()
+    findings = Findings(last_index=snapshots[-1].last if snapshots else 0)
+    earlier = [] if since is None else [each for each in snapshots if not since.is_before(each)]
+    if earlier:
+        snapshots = [each for each in snapshots if each.last >= earlier[-1].last]
+    else:
+        _begin_with_first_entry(reader, findings)
+    for snapshot in snapshots:
+        _play(reader, findings, until=snapshot.last)
+        _take_snapshot(reader, findings, snapshot)
+    _play(reader, findings, until=None)
+    return findings
+
+
+def _begin_with_first_entry(reader: ArchiveReader, findings: Findings) -> None:
+    """Begins a span with entry 1, if the archive is as old as its cluster."""
+    oldest = next(reader.archive.pieces(), None)
+    replay = Replay()
+    if oldest is not None and oldest.first == 1:
+        reader.play(replay, reader.stretch(after=0, until=1), until=1)
+    if replay.index:
+        _begin_span(findings, replay)
+
+
+def _play(reader: ArchiveReader, findings: Findings, *, until: int | None) -> None:
+    """Extends the last span."""
+    replay = findings.end
+    if replay is None:
+        return
+    stretch = reader.stretch(after=replay.index, until=until)
+    reader.play(replay, stretch, until=until)
+    findings.last_index = max(findings.last_index, stretch.last)
+    findings.spans[-1] = findings.spans[-1]._replace(last=replay.position)
+
+
+def _take_snapshot(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> None:
+    """Compares a snapshot with the replayed log, or begins a span with it."""
+    loaded, replayed = reader.load(snapshot), findings.end
+    if loaded is None:
+        return
+    if replayed is None or replayed.index + 1 < loaded.index:
+        _begin_span(findings, loaded)
+        return
+    if replayed.index == loaded.index and replayed.state.digest() != loaded.state.digest():
+        location = reader.archive.location_of(snapshot)
+        reader.note_damage(f"{location} differs from the state that the log before it gives")
+    findings.end = loaded  # later moments are restored from it
+    findings.spans[-1] = findings.spans[-1]._replace(last=loaded.position)
+
+
+def _begin_span(findings: Findings, replay: Replay) -> None:
+    findings.spans.append(Span(replay.position, replay.position))
+    findings.end = replay

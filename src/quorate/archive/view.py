@@ -1,0 +1,144 @@
+"""What a node knows of the end of an archive, and what the archive needs from that node.
+
+Nodes do not talk to each other about the archive. Each one compares it with its own log, and has
+two duties: every committed entry in its log gets into the archive, and the archive has a snapshot
+from which its log leads to the present. So it does not matter whether nodes share a store.
+"""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from quorate.archive.archive import Archive
+from quorate.archive.names import ArchivedSnapshot, Piece
+from quorate.archive.runs import Runs
+
+MAX_PIECES_PER_SNAPSHOT = 10_000
+"""After this many pieces the archive gets a snapshot, however small they are: each is a request
+when a moment is restored, and a starting node lists them."""
+
+
+class Listing(NamedTuple):
+    """The end of an archive.
+
+    Attributes:
+        is_whole: whether it replaces all that was known.
+        floor: of a whole listing: the entries up to this index were removed, or never needed.
+        snapshot: the newest one.
+        pieces: those from some index on.
+    """
+
+    is_whole: bool
+    floor: int
+    snapshot: ArchivedSnapshot | None
+    pieces: list[Piece]
+
+
+class Bookmark(NamedTuple):
+    """Where the next listing begins, and which objects it has to find again."""
+
+    ending_from: int
+    snapshot: ArchivedSnapshot | None
+    piece: Piece | None
+
+
+def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> Listing:
+    """Lists what is new since a bookmark; all that a node needs if objects have disappeared.
+
+    Args:
+        archive: it may be slow.
+        bookmark: None for a first listing.
+        log_start: the node's log begins after this index.
+    """
+    if bookmark is not None:
+        known = bookmark.snapshot
+        snapshots = archive.snapshots(ending_from=0 if known is None else known.last)
+        pieces = list(archive.pieces(ending_from=bookmark.ending_from))
+        if (known is None or known in snapshots) and bookmark.piece in (None, *pieces):
+            return Listing(False, 0, max(snapshots, default=None), pieces)
+    snapshot = max(archive.snapshots(), default=None)
+    if snapshot is None:
+        return Listing(True, 0, None, list(archive.pieces()))
+    oldest = next(archive.pieces(), None)
+    floor = snapshot.last if oldest is None else min(snapshot.last, oldest.first - 1)
+    pieces = list(archive.pieces(ending_from=min(log_start, snapshot.last)))
+    return Listing(True, floor, snapshot, pieces)
+
+
+class ArchiveView:
+    """The end of an archive, from listings and from the node's own writes.
+
+    Attributes:
+        snapshot: the newest one.
+        last_piece: the one with the latest entry.
+    """
+
+    def __init__(self, *, floor: int = 0) -> None:
+        self.snapshot: ArchivedSnapshot | None = None
+        self.last_piece: Piece | None = None
+        self._floor = floor
+        self._runs = Runs()
+        self._since_snapshot: set[Piece] = set()
+        self._bytes_since_snapshot = 0
+
+    def add_piece(self, piece: Piece) -> None:
+        self._runs.add(piece.first, piece.last)
+        if self.last_piece is None or piece.last > self.last_piece.last:
+            self.last_piece = piece
+        if piece.last > self._snapshot_index and piece not in self._since_snapshot:
+            self._since_snapshot.add(piece)
+            self._bytes_since_snapshot += piece.size
+
+    def add_snapshot(self, snapshot: ArchivedSnapshot) -> None:
+        if snapshot.last > self._snapshot_index:
+            self.snapshot = snapshot
+            self._since_snapshot = {p for p in self._since_snapshot if p.last > snapshot.last}
+            self._bytes_since_snapshot = sum(piece.size for piece in self._since_snapshot)
+
+    def bookmark(self, *, log_start: int) -> Bookmark:
+        """Returns where to list next. Another node may fill any gap that matters to this one."""
+        ending_from = min(self.restorable_index, self.logged_index(log_start=log_start))
+        piece = self.last_piece
+        is_listed = piece is not None and piece.last >= ending_from
+        return Bookmark(ending_from, self.snapshot, piece if is_listed else None)
+
+    def logged_index(self, *, log_start: int) -> int:
+        """Returns up to where the archive has what it needs of a log that begins after an index."""
+        return self._runs.reach(max(log_start, self._floor))
+
+    @property
+    def restorable_index(self) -> int:
+        """The latest moment that can be restored; 0 if there is none."""
+        return self._runs.reach(self._snapshot_index)
+
+    def is_of_another_cluster(self, writers: Collection[str]) -> bool:
+        """Whether its latest object is from none of these nodes."""
+        piece, snapshot = self.last_piece, self.snapshot
+        latest = piece if piece is not None and piece.last >= self._snapshot_index else snapshot
+        return latest is not None and latest.writer not in writers
+
+    def is_broken(self, *, log_start: int) -> bool:
+        """Whether only a snapshot can make the present restorable, for a node with this log."""
+        return self.restorable_index < log_start
+
+    @property
+    def has_many_pieces(self) -> bool:
+        """Whether the node should take a snapshot for the archive."""
+        return len(self._since_snapshot) >= MAX_PIECES_PER_SNAPSHOT
+
+    def takes_snapshot(self, *, index: int, size: int, log_start: int) -> bool:
+        """Whether to add the node's snapshot. Snapshots get no more room than the log, if possible.
+
+        Args:
+            index: of its last entry.
+            size: its bytes.
+            log_start: the node's log begins after this index.
+        """
+        return index > self._snapshot_index and (
+            self.is_broken(log_start=log_start)
+            or self.has_many_pieces
+            or self._bytes_since_snapshot >= size
+        )
+
+    @property
+    def _snapshot_index(self) -> int:
+        return 0 if self.snapshot is None else self.snapshot.last
