@@ -55,6 +55,7 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 	    tests/cli/test_serve_options.py tests/cli/test_main.py tests/cli/test_status.py \
 	    tests/cli/test_operations.py tests/storage/test_store.py tests/runtime/test_clerk_shells.py
 	$(LOWEST_VENV)/bin/python -m pytest -m "not long and not soak" tests/integration/test_quorate_redis.py
+	$(LOWEST_VENV)/bin/python -m pytest tests/archive/test_stores.py tests/archive/test_s3_answers.py
 
 ioredis:  ## install this client into build/, so that its tests are not skipped; needs npm
 	npm install --prefix build/node --ignore-scripts --no-audit --no-fund --loglevel error ioredis@5.6.1

@@ -1,6 +1,6 @@
 """Turns the location of an archive, as an operator writes it, into a store.
 
-A message never repeats an address, because that may contain a password.
+No message repeats a wrong address, because that may contain a password.
 """
 
 import re
@@ -11,7 +11,14 @@ from quorate.archive.object_store import ObjectStore
 from quorate.runtime.directory_names import directory_name_problem
 from quorate.runtime.stores.folder import FolderStore
 
-_FORMS = "write a folder, or s3://BUCKET/PREFIX"
+_S3_FORM = "s3://BUCKET/PREFIX"
+_ENDPOINT = "the address of a server other than that of AWS goes into AWS_ENDPOINT_URL"
+
+_ADDRESS = re.compile(r"([a-z][a-z0-9+.-]*):(//.*)", re.IGNORECASE | re.DOTALL)
+_MISTYPED_S3 = re.compile(r"s3(:|;?//)|arn:aws[\w-]*:s3:", re.IGNORECASE)
+_OTHER_MACHINE = re.compile(r"[^/:]+:/")
+_BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
+"""Wider than the rule of AWS for new buckets: old ones and other servers allow more."""
 
 
 def open_store(location: str) -> ObjectStore:
@@ -20,12 +27,95 @@ def open_store(location: str) -> ObjectStore:
     It makes no request and no folder.
 
     Raises:
-        ValueError: the location cannot be right; the text says what to write.
+        ValueError: the location cannot be right, or needs a package that is not installed. The
+            text says what to do.
     """
-    if problem := directory_name_problem(location):
+    bare = location.strip("\"' \t\r\n")
+    if bare != location and _ADDRESS.fullmatch(bare):
+        raise ValueError("the address has quotes or spaces around it: remove them")
+    if location.lower().startswith("file:/"):
+        return _open_folder(_path_of_file_address(location))
+    if address := _ADDRESS.fullmatch(location):
+        return _open_address(address[1].lower(), address[2].removeprefix("//"))
+    if _MISTYPED_S3.match(bare):
+        raise ValueError(f"a bucket of S3 is written as {_S3_FORM}, with a colon and two slashes")
+    if _OTHER_MACHINE.match(bare):
+        raise ValueError(
+            "this looks like a folder on another machine: mount it, and give the path here. For "
+            "a local folder with a colon in its name, write ./ before it"
+        )
+    return _open_folder(location)
+
+
+def _path_of_file_address(location: str) -> str:
+    """RFC 8089: `file:///path`, `file://localhost/path` or `file:/path`."""
+    found = re.fullmatch(r"file:(?://(?:localhost)?(?=/)|(?!//))(/.*)", location, re.IGNORECASE)
+    if found is None:
+        raise ValueError(
+            "a file:// address has three slashes and a full path, as in file:///mnt/archive. "
+            "The path alone does as well"
+        )
+    return unquote(found[1], errors="surrogateescape")
+
+
+def _open_folder(name: str) -> ObjectStore:
+    if problem := directory_name_problem(name):
         raise ValueError(problem)
-    if location.lower().startswith("file:///"):
-        return FolderStore(Path(unquote(location[7:])))
-    if re.match(r"\w+:/", location):
-        raise ValueError(_FORMS)
-    return FolderStore(Path(location))
+    if "\0" in name:
+        raise ValueError(f"the directory name {name!r} has a zero byte in it: remove it")
+    return FolderStore(Path(name))
+
+
+def _open_address(scheme: str, rest: str) -> ObjectStore:
+    if scheme in {"http", "https"}:
+        raise ValueError(f"an archive is not given by a web address: write {_S3_FORM}; {_ENDPOINT}")
+    if scheme != "s3":
+        raise ValueError(
+            f"{scheme}:// is not supported: give a folder, which may be mounted, or {_S3_FORM} if "
+            f"the store speaks the protocol of S3; {_ENDPOINT}"
+        )
+    bucket, _, path = rest.partition("/")
+    parts = [part for part in path.split("/") if part]
+    if problem := _bucket_problem(bucket, path) or _prefix_problem(parts):
+        raise ValueError(problem)
+    try:
+        # Only now: boto3 is optional, and its import takes a third of a second.
+        from quorate.runtime.stores.s3 import S3Store  # noqa: PLC0415
+    except ModuleNotFoundError as error:
+        raise ValueError(
+            f"s3:// needs the package boto3 ({error}): install Quorate with the extra s3, as with "
+            "`pip install '.[s3]'` in its checkout, or add boto3 with the pip of its environment"
+        ) from error
+    return S3Store(bucket, "".join(f"{part}/" for part in parts))
+
+
+def _bucket_problem(bucket: str, path: str) -> str:
+    if not bucket:
+        return f"the name of the bucket is missing: write {_S3_FORM}"
+    if "@" in bucket or (":" in bucket and "@" in path):  # a secret key may contain a slash
+        return (
+            f"keys do not belong in the address: write {_S3_FORM}, and set AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY"
+        )
+    if "?" in bucket or "?" in path:
+        return (
+            f"the address takes no options: write {_S3_FORM}, and set variables such as "
+            "AWS_REGION and AWS_ENDPOINT_URL"
+        )
+    if ":" in bucket or bucket.endswith(".amazonaws.com"):
+        return f"the address names a bucket, not a server: write {_S3_FORM}; {_ENDPOINT}"
+    if not _BUCKET.fullmatch(bucket):
+        return (
+            f"{bucket!r} is not the name of a bucket, which has three or more letters, digits, "
+            f"dots and hyphens: write {_S3_FORM}"
+        )
+    if bucket.endswith("--x-s3"):
+        return "a directory bucket lists its objects in no order: choose a general purpose bucket"
+    return ""
+
+
+def _prefix_problem(parts: list[str]) -> str:
+    for part in parts:
+        if part in {".", ".."} or not part.isprintable():
+            return f"{part!r} cannot be a part of the prefix in {_S3_FORM}: remove it"
+    return ""

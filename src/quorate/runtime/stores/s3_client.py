@@ -1,0 +1,118 @@
+"""Sets boto3 up for short waits, and for servers that have only the older parts of the S3 API.
+
+The variables and files of AWS give the endpoint, the region and the credentials. With an endpoint
+of its own, botocore puts the bucket into the path unless the configuration file says otherwise.
+"""
+
+import base64
+import contextlib
+import hashlib
+import logging
+import os
+import threading
+from datetime import datetime
+from typing import Any, TypeAlias
+
+import boto3
+import botocore.session
+from botocore.awsrequest import AWSRequest
+from botocore.config import Config
+from botocore.exceptions import NoCredentialsError
+from botocore.utils import parse_timestamp
+
+CONNECT_TIMEOUT_S = 5
+READ_TIMEOUT_S = 15
+"""How long the server may be silent; not a limit on a whole request."""
+MAX_ATTEMPTS = 2
+"""Of one request. The second gets past a connection that the server has closed meanwhile."""
+
+_MAX_UNANNOUNCED_BYTES = 64 * 1024
+"""A larger body waits for `100 Continue`, which costs a round trip."""
+
+Client: TypeAlias = Any
+"""The client of boto3, whose class is made at run time."""
+
+
+class LazyClient:
+    """Makes one client for all threads at its first use: finding credentials may need a request."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._session: boto3.Session | None = None
+        self._client: Client = None
+
+    @property
+    def endpoint_url(self) -> str:
+        """Empty until there is a client."""
+        return "" if self._client is None else str(self._client.meta.endpoint_url)
+
+    def get(self) -> Client:
+        """Returns the client, or raises an error of botocore; the next call then tries again."""
+        with self._lock:
+            if self._session is None:
+                self._session = _new_session()
+            if self._client is None:
+                self._client = _new_client(self._session)
+            return self._client
+
+
+def content_md5(data: bytes) -> str:
+    """The header `Content-MD5`: the checksum that all servers of S3 know."""
+    return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+
+
+def _new_session() -> boto3.Session:
+    # It would write notes and stack traces into a node's log; its failures are raised anyway.
+    logging.getLogger("botocore").setLevel(logging.ERROR)
+    core = botocore.session.get_session()
+    core.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_date)
+    key, secret = _variable("AWS_ACCESS_KEY_ID"), _variable("AWS_SECRET_ACCESS_KEY")
+    if key and secret:
+        core.set_credentials(key, secret, _variable("AWS_SESSION_TOKEN"))
+    # Unlike the other tools of AWS, boto3 itself reads only AWS_DEFAULT_REGION.
+    return boto3.Session(botocore_session=core, region_name=_variable("AWS_REGION"))
+
+
+def _variable(name: str) -> str | None:
+    """Without the line break at the end that a value from a file often has."""
+    return os.environ.get(name, "").strip() or None
+
+
+def _new_client(session: boto3.Session) -> Client:
+    # A client that is made without credentials never looks for them again.
+    if session.get_credentials() is None:
+        raise NoCredentialsError
+    config = Config(
+        connect_timeout=CONNECT_TIMEOUT_S,
+        read_timeout=READ_TIMEOUT_S,
+        retries={"mode": "standard", "total_max_attempts": MAX_ATTEMPTS},
+        # By default botocore sends a CRC after the body; some servers refuse or store it.
+        request_checksum_calculation="when_required",
+        response_checksum_validation="when_required",
+        parameter_validation=False,
+    )
+    client = session.client("s3", config=config)
+    client.meta.events.register("before-sign.s3.DeleteObjects", _replace_crc_with_md5)
+    client.meta.events.register("before-sign.s3.PutObject", _send_small_body_at_once)
+    return client
+
+
+def _replace_crc_with_md5(request: AWSRequest, **_: object) -> None:
+    """No setting does this for `DeleteObjects`, and MinIO before 2025 insists on the MD5."""
+    for name in list(request.headers):
+        if name.lower().startswith(("x-amz-checksum-", "x-amz-sdk-checksum-")):
+            del request.headers[name]
+    request.headers["Content-MD5"] = content_md5(request.body)
+
+
+def _send_small_body_at_once(request: AWSRequest, **_: object) -> None:
+    if int(request.headers["Content-Length"]) <= _MAX_UNANNOUNCED_BYTES:
+        del request.headers["Expect"]
+
+
+def _parse_date(value: str | float) -> object:
+    """With the general parser of botocore alone, dates take most of the time of a listing."""
+    if isinstance(value, str) and value.endswith("Z"):
+        with contextlib.suppress(ValueError):
+            return datetime.fromisoformat(value)
+    return parse_timestamp(value)

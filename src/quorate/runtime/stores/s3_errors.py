@@ -1,0 +1,185 @@
+"""Says in one line why a request to S3 failed, and what to do.
+
+The texts of botocore are not repeated, because they can contain headers with a token, an address
+with a password, or the output of a program that prints credentials.
+"""
+
+import http.client
+import re
+import ssl
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+import urllib3.exceptions
+from botocore import exceptions
+from botocore.parsers import ResponseParserError
+
+from quorate.runtime.system_errors import cause_of
+
+
+class UnexpectedAnswerError(Exception):
+    """The server reports success, but its answer is not what S3 sends."""
+
+
+FAILURES = (
+    exceptions.BotoCoreError,
+    exceptions.ClientError,
+    ResponseParserError,
+    UnexpectedAnswerError,
+    # botocore lets these pass: from a response's body, from settings, and from credentials.
+    urllib3.exceptions.HTTPError,
+    http.client.HTTPException,
+    OSError,
+    ValueError,
+    KeyError,
+    RuntimeError,
+)
+
+_MAX_QUOTED_CHARACTERS = 200
+_TOKEN = re.compile(r"[\w+/=.%-]{40,}")
+
+_CHECK_ENDPOINT = "Check that AWS_ENDPOINT_URL has the address and port of the S3 API"
+_CHECK_NETWORK = "Check AWS_ENDPOINT_URL, the network, and that the server runs"
+_SET_KEYS = "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+_REGION = "the region is wrong. Set AWS_REGION to that of the bucket"
+_BAD_SESSION = "the session token is invalid or has expired. Renew or remove AWS_SESSION_TOKEN"
+_FULL = "the store is full. Free some space there, or raise the bucket's quota"
+_BY_CODE = {
+    "NoSuchBucket": "the bucket does not exist at {server}. Create it, or correct its name",
+    "InvalidBucketName": "{server} does not allow this name for a bucket. Correct it",
+    "NoSuchKey": "it does not exist. Check that no program or lifecycle rule removes objects",
+    "InvalidAccessKeyId": "{server} does not know the access key. Check AWS_ACCESS_KEY_ID and "
+    "AWS_ENDPOINT_URL",
+    "SignatureDoesNotMatch": "the secret key does not fit the access key. Check "
+    "AWS_SECRET_ACCESS_KEY",
+    "AccessDenied": "{server} denies access. Allow these credentials {permission} there, and the "
+    "use of the bucket's encryption key if it has one",
+    "ExpiredToken": _BAD_SESSION,
+    "InvalidToken": _BAD_SESSION,
+    "InvalidTokenId": _BAD_SESSION,
+    "RequestTimeTooSkewed": "the clocks of this machine and of {server} differ too much. Set them "
+    "right, as with NTP",
+    "AuthorizationHeaderMalformed": "the region or the access key is wrong. Check AWS_REGION and "
+    "AWS_ACCESS_KEY_ID",
+    "IllegalLocationConstraintException": _REGION,
+    "InvalidRegion": _REGION,
+    "PermanentRedirect": _REGION,
+    "InvalidObjectState": "it was moved to cold storage. Have the store restore it first",
+    "QuotaExceeded": _FULL,
+    "XMinioAdminBucketQuotaExceeded": _FULL,
+    "XMinioStorageFull": _FULL,
+}
+_BY_TYPE = (  # a subclass stands before its base
+    (
+        exceptions.NoCredentialsError,
+        f"there are no credentials. {_SET_KEYS}, or AWS_PROFILE, or give this machine a role",
+    ),
+    (exceptions.PartialCredentialsError, f"a part of the credentials is missing. {_SET_KEYS}"),
+    (
+        exceptions.CredentialRetrievalError,
+        "the source of the credentials fails. Check it with `aws sts get-caller-identity`",
+    ),
+    (
+        exceptions.ProfileNotFound,
+        "the files of AWS lack the profile. Check AWS_PROFILE, and that this user can read them",
+    ),
+    (
+        exceptions.ConfigParseError,
+        "a file of AWS is malformed. Check ~/.aws, AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE",
+    ),
+    (exceptions.InvalidRegionError, "the region is not a valid name. Correct AWS_REGION"),
+    (exceptions.ProxyConnectionError, "the proxy fails. Check HTTPS_PROXY, HTTP_PROXY, NO_PROXY"),
+    (
+        (exceptions.ConnectTimeoutError, exceptions.ReadTimeoutError),
+        f"{{server}} does not answer in time. {_CHECK_NETWORK}",
+    ),
+    (
+        exceptions.EndpointConnectionError,
+        f"{{server}} cannot be reached{{cause}}. {_CHECK_NETWORK}",
+    ),
+    (
+        (
+            exceptions.HTTPClientError,
+            exceptions.IncompleteReadError,
+            urllib3.exceptions.HTTPError,
+            http.client.HTTPException,
+        ),
+        f"the connection to {{server}} broke off{{cause}}. {_CHECK_NETWORK}",
+    ),
+    (
+        (ResponseParserError, UnexpectedAnswerError),
+        f"{{server}} does not answer like S3. {_CHECK_ENDPOINT}",
+    ),
+)
+
+
+def code_of(error: exceptions.ClientError) -> str:
+    """The code of S3, such as `NoSuchKey`; the HTTP status if the answer had none."""
+    return str(error.response.get("Error", {}).get("Code") or "")
+
+
+def explained(error: Exception, *, endpoint_url: str, permission: str) -> str:
+    """Returns cause and advice for one of `FAILURES`, as the end of a message.
+
+    Args:
+        error: what was raised.
+        endpoint_url: the server's address; empty if the settings gave none.
+        permission: what the request needs, such as `s3:PutObject`.
+    """
+    server = urlsplit(endpoint_url).netloc.rpartition("@")[2] or "the server"
+    if isinstance(error, exceptions.ClientError):
+        return _refusal(error, server, permission)
+    causes = list(_chain(error))
+    if isinstance(error, exceptions.SSLError):
+        return _tls_failure(causes, server)
+    system = next((each for each in causes if isinstance(each, OSError) and each.errno), None)
+    cause = "" if system is None else f" ({system.strerror or cause_of(system)})"
+    for kind, text in _BY_TYPE:
+        if isinstance(error, kind):
+            return text.format(server=server, cause=cause)
+    if isinstance(error, ValueError) and "endpoint" in str(error).lower():
+        return "the endpoint is not a valid address. Write AWS_ENDPOINT_URL as https://HOST:PORT"
+    return (
+        f"boto3 fails with {type(error).__name__}{cause}. Check the variables that begin with AWS_ "
+        "and the files that they name, as with `aws s3 ls`"
+    )
+
+
+def _refusal(error: exceptions.ClientError, server: str, permission: str) -> str:
+    code = code_of(error)
+    status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+    answer = _quoted(f"{code or status}: {error.response.get('Error', {}).get('Message') or ''}")
+    if error.operation_name.startswith(("AssumeRole", "GetRoleCredentials")):
+        return f"the role cannot be assumed ({answer}). Check the role and its trust policy"
+    if code in _BY_CODE:
+        return _BY_CODE[code].format(server=server, permission=permission)
+    if status >= 500 or status == 429:
+        return f"{server} fails or is overloaded ({answer}). Try again, or look at the server's log"
+    if not code or code.isdigit():
+        return f"{server} does not answer like S3 ({answer}). {_CHECK_ENDPOINT}, and http or https"
+    return f"{server} refuses ({answer}). Check AWS_ENDPOINT_URL and the settings of the bucket"
+
+
+def _tls_failure(causes: list[BaseException], server: str) -> str:
+    for cause in causes:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return (
+                f"the certificate of {server} is not trusted ({_quoted(cause.verify_message)}). "
+                "Set AWS_CA_BUNDLE to the file of its authority, and use a name that it is made for"
+            )
+    return (
+        f"TLS with {server} fails. Check that AWS_CA_BUNDLE, if it is set, names a readable file "
+        "of certificates. For a server without TLS, begin AWS_ENDPOINT_URL with http://"
+    )
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    while error is not None:
+        yield error
+        error = error.__context__
+
+
+def _quoted(text: str) -> str:
+    """A server's text as one short line, without a token that the server may have repeated."""
+    line = " ".join("".join(each if each.isprintable() else " " for each in text).split())
+    return _TOKEN.sub("...", line)[:_MAX_QUOTED_CHARACTERS].rstrip(".: ")
