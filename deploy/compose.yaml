@@ -13,6 +13,13 @@ x-environment: &environment
   QUORATE_REJOIN: "true"
   QUORATE_TLS_DIR: /etc/quorate
   QUORATE_ADMIN_PASSWORD_FILE: /etc/quorate/admin-password
+  # For an archive in S3, with the keys in a file .env in this folder:
+  # QUORATE_ARCHIVE: s3://my-bucket/quorate
+  # AWS_ENDPOINT_URL: https://s3.example.com
+  # AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
+  # AWS_SECRET_ACCESS_KEY: ${AWS_SECRET_ACCESS_KEY:?}
+  # For one in a folder, which user 10001 owns and each node has among its volumes as /archive:
+  # QUORATE_ARCHIVE: /archive
   # For commands such as `docker compose exec quorate-1 quorate status`.
   QUORATE_SERVERS: quorate-1:7001,quorate-2:7001,quorate-3:7001
   QUORATE_PASSWORD_FILE: /etc/quorate/admin-password

@@ -63,6 +63,9 @@ spec:
               value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
             - name: QUORATE_PASSWORD_FILE
               value: /etc/quorate/admin-password
+          # For an archive: a secret with QUORATE_ARCHIVE and the variables of AWS.
+          # envFrom:
+          #   - secretRef: {name: quorate-archive}
           ports:
             - {name: client, containerPort: 7001}
             - {name: peer, containerPort: 8001}
