@@ -45,12 +45,12 @@ class FolderStore:
         return str(self._root / name)
 
     def folders(self) -> list[str]:
-        names = [name for name in self._entries("") if name.endswith("/")]
+        names = [name for name in self._entries("", "") if name.endswith("/")]
         return sorted(name[:-1] for name in names if self._may_have_objects(name))
 
     def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
         assert is_folder(folder), folder
-        for name in self._entries(folder):
+        for name in self._entries(folder, after):
             if name.endswith("/"):
                 if name > after or after.startswith(name):
                     yield from self.objects(name, after=after)
@@ -113,8 +113,8 @@ class FolderStore:
         assert is_name(name), name
         return self._root / name
 
-    def _entries(self, folder: str) -> list[str]:
-        """The whole names of what is in a folder, sorted.
+    def _entries(self, folder: str, after: str) -> list[str]:
+        """The whole names of what is in a folder, sorted, without most that lie before `after`.
 
         Those of folders end with a slash. So they sort like the names below them: `a-b`, `a/`.
         """
@@ -128,6 +128,7 @@ class FolderStore:
                 return sorted(
                     folder + entry.name + ("/" if entry.is_dir() else "")
                     for entry in entries
+                    if f"{folder}{entry.name}0" > after  # "0" is the character after "/"
                     # The folder may be the top of a disk, and only root can read `lost+found`.
                     if is_name(entry.name) and entry.name != "lost+found"
                     if entry.is_dir() or entry.is_file()
@@ -135,7 +136,7 @@ class FolderStore:
 
     def _size_of(self, name: str) -> int | None:
         """None for a file that was removed since its folder was read."""
-        path = f"{self._root}/{name}"  # with `Path` and `_translated`, a listing takes 4x as long
+        path = f"{self._root}/{name}"  # no `Path` and no `_translated`: this runs for each object
         try:
             return os.stat(path).st_size  # noqa: PTH116 - see above
         except FileNotFoundError:
@@ -241,4 +242,5 @@ def _translated(action: str, path: Path) -> Iterator[None]:
 
 
 def _archive_error(action: str, path: Path, error: OSError) -> ArchiveError:
-    return ArchiveError(f"cannot {action} {path}: {explained(error)}")
+    sandbox = ". Under systemd, name it in ReadWritePaths=" if error.errno == errno.EROFS else ""
+    return ArchiveError(f"cannot {action} {path}: {explained(error)}{sandbox}")

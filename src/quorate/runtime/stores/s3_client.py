@@ -94,7 +94,17 @@ def _new_client(session: boto3.Session) -> Client:
     client = session.client("s3", config=config)
     client.meta.events.register("before-sign.s3.DeleteObjects", _replace_crc_with_md5)
     client.meta.events.register("before-sign.s3.PutObject", _send_small_body_at_once)
+    client.meta.events.register("before-call.s3.HeadBucket", _follow_no_redirect)
     return client
+
+
+def _follow_no_redirect(context: dict[str, Any], **_: object) -> None:
+    """Ends a recursion of botocore at a web server that redirects everything, as to https.
+
+    After a redirect that names no region, botocore asks for the region with `HeadBucket`, and
+    treats the redirect of that request in the same way.
+    """
+    context.setdefault("s3_redirect", {})["redirected"] = True
 
 
 def _replace_crc_with_md5(request: AWSRequest, **_: object) -> None:
