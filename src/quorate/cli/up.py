@@ -19,6 +19,7 @@ from quorate.runtime.local_cluster import HTTP_PORT_DISTANCE, LocalCluster
 from quorate.runtime.local_members import LocalNode, LocalNodes, find_nodes
 from quorate.runtime.local_ports import becomes_free
 from quorate.runtime.process_setup import handle_signals
+from quorate.runtime.stores.location import open_store
 
 DEFAULT_BASE_PORT = 7001
 DEFAULT_NODES = 3
@@ -56,6 +57,11 @@ _RELEASE_TIMEOUT_S = 3.0
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
 @click.option(
+    "--archive",
+    metavar="FOLDER|s3://BUCKET/PREFIX",
+    help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
+)
+@click.option(
     "--preview-level",
     is_flag=True,
     help="As in `quorate serve`, for every node.",
@@ -66,6 +72,7 @@ def up(
     base_port: int | None,
     nodes: int | None,
     max_raft_state: int | None,
+    archive: str | None,
     preview_level: bool,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
@@ -75,6 +82,12 @@ def up(
     """
     write_output_in_background()
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
+    if archive is not None:
+        try:
+            open_store(archive)
+        except ValueError as error:
+            raise CommandFailure(f"--archive: {error}", ExitStatus.USAGE) from error
+        serve_options.append(f"--archive={archive}")
     if preview_level:
         serve_options.append("--preview-level")
     try:
