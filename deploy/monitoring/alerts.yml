@@ -121,6 +121,16 @@ groups:
             Check its disk. The node serves again when the leader has sent a snapshot;
             `quorate explain` shows the progress.
 
+      - alert: QuorateArchiveBehind
+        expr: quorate_archive_lag_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.instance }} lacks the last {{ $value | humanizeDuration }}."
+          action: >-
+            `quorate explain` names the cause. Mend it before the log outgrows --archive-hold, or
+            the archive gets a gap.
+
       - alert: QuorateNearMaxmemory
         expr: quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9
         for: 5m

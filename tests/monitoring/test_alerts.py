@@ -80,6 +80,9 @@ CASES = {
     "QuorateDiskFilling": [disk(2 * GIB), disk(3 * GIB)],
     "QuorateSnapshotFailed": of("quorate_snapshot_failed", steady(1), steady(0)),
     "QuorateSnapshotLost": of("quorate_snapshot_lost", steady(1), at_the_end(0, 1, 3)),
+    "QuorateArchiveBehind": of(
+        "quorate_archive_lag_seconds", growing(60), steady(11), at_the_end(0, 200, 3)
+    ),
     "QuorateNearMaxmemory": [memory(950, 1000), memory(850, 1000), memory(950, 0)],
     "QuorateProcessorBusy": of("process_cpu_seconds_total", growing(58), growing(40)),
     "QuorateConnectionsRefused": of(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+import msgspec
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -459,3 +460,20 @@ def _begin_term(twin, persistence):
     twin.term += 1
     twin.vote = None
     persistence.adopt_term(twin.term)
+
+
+@pytest.mark.parametrize(
+    ("held_after", "held_entries", "start"), [(2, 4, 2), (2, 3, 5), (6, 9, 5), (0, 9, 5)]
+)
+def test_held_entries_stay_if_all_are_there_and_fit(held_after, held_entries, start):
+    settings = Settings(trailing_bytes=SIZE, max_held_bytes=held_entries * SIZE)
+    persistence = Persistence(durable_state(term=1, snapshot=(1, 1)), settings)
+    persistence.append(entries_from(2, *[1] * 7))
+    persistence.held_after = held_after
+    persistence.compact(msgspec.structs.replace(persistence.log.snapshot, index=6), 1)
+    assert issue(persistence).start == LogStart(start, 1)
+
+
+def test_start_holds_the_whole_log():
+    state = durable_state(log=(1, 1, 2, 2), snapshot=(3, 2), start=(0, 0))
+    assert Persistence(state, Settings(max_held_bytes=1000)).log.start == LogStart(0, 0)

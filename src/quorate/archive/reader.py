@@ -15,6 +15,9 @@ ReadPiece = Callable[[Piece], PieceContents | DamageError]
 ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | DamageError, None, None]]
 """Like `map`; it may read ahead in threads."""
 
+_SPARE_PIECES = 100
+"""Listed beyond those that are needed: one of them may hold the entries of a damaged one too."""
+
 
 class Stretch(NamedTuple):
     """The log after some index.
@@ -63,9 +66,10 @@ class ArchiveReader:
 
     def stretch(self, *, after: int, until: int | None) -> Stretch:
         """Lists the log after an index, at least up to another one; None for all of it."""
-        runs, pieces = Runs(), []
+        runs, pieces, spares = Runs(), [], 0
         for piece in self.archive.pieces(ending_from=after + 1):
-            if until is not None and piece.first > until <= runs.reach(after):
+            spares += until is not None and runs.reach(after) >= until
+            if spares > _SPARE_PIECES:
                 break
             runs.add(piece.first, piece.last)
             pieces.append(piece)

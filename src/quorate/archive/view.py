@@ -80,6 +80,15 @@ class ArchiveView:
         self._since_snapshot: set[Piece] = set()
         self._bytes_since_snapshot = 0
 
+    def with_listing(self, listing: Listing) -> "ArchiveView":
+        """Takes in a listing; returns this view, or a new one in its place."""
+        view = ArchiveView(floor=listing.floor) if listing.is_whole else self
+        if listing.snapshot is not None:
+            view.add_snapshot(listing.snapshot)
+        for piece in listing.pieces:
+            view.add_piece(piece)
+        return view
+
     def add_piece(self, piece: Piece) -> None:
         self._runs.add(piece.first, piece.last)
         if self.last_piece is None or piece.last > self.last_piece.last:

@@ -184,13 +184,7 @@ class Archiver:
         listing = await in_background(
             partial(list_end, self._archive, bookmark, log_start=self._log_start)
         )
-        if listing.is_whole:
-            self._view, self._has_label = ArchiveView(floor=listing.floor), False
-        view = self._view
-        if listing.snapshot is not None:
-            view.add_snapshot(listing.snapshot)
-        for piece in listing.pieces:
-            view.add_piece(piece)
+        view = self._view = self._view.with_listing(listing)
         if view.is_of_another_cluster(self._known_writers):
             self._view, self._bookmark, self._is_writer = ArchiveView(), None, False
             raise ArchiveError(
@@ -198,7 +192,7 @@ class Archiver:
                 f"{self._archive.location}: move that archive away, or give another --archive"
             )
         if listing.is_whole:
-            last = view.last_piece
+            last, self._has_label = view.last_piece, False
             self._is_writer = self._raft.is_leader if last is None else last.writer == self._writer
         else:
             rivals = {p.writer for p in listing.pieces if p.last > self._logged_at_listing}
