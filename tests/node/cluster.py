@@ -17,6 +17,7 @@ import hiredis
 import msgspec
 
 from quorate.codec.peer import decode_message, encode_message
+from quorate.node.backup_jobs import BackupFailed, BackupJobs
 from quorate.node.limits import NodeLimits
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
@@ -225,6 +226,7 @@ class Server:
         """Starts the node from its disk."""
         self.has_input = True
         durable = self.disk.open()
+        self._backup_jobs = BackupJobs(self.disk.store)
         self.node = Node(
             self.disk.store.identity,
             durable=durable,
@@ -308,6 +310,8 @@ class Server:
         if ready.clients.users is not None:
             self.disk.store.remember_users(ready.clients.users)
         self.audit += ready.clients.audit
+        for job in ready.clients.backup_jobs:
+            self.disk.snapshot_work.append(partial(self._do_backup_job, job))
         if ready.clients.answered:
             self.node.meter.replies_sent(ready.clients.answered, self.now)
         bytes_to = Counter()
@@ -378,6 +382,14 @@ class Server:
         except DiskFullError:
             next_offset = 0
         self.node.replica.chunk_written(chunk, next_offset, self.now)
+        return []
+
+    def _do_backup_job(self, job):
+        try:
+            result = self._backup_jobs.do(job, date_s=self.date_ms // 1000)
+        except CorruptionError:
+            result = BackupFailed(job.number)
+        self.node.gateway.backup_job_done(result)
         return []
 
     def _restore(self, restoration, sections):

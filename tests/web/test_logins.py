@@ -2,6 +2,8 @@
 
 import asyncio
 
+import re
+
 import pytest
 from tests.integration.eventually import HANG_S, eventually
 from tests.web.site import Port
@@ -76,7 +78,8 @@ def test_backup_needs_more_than_snapshots(cluster, admin):
     assert operator.call("backup").status == 403
     assert admin.call("backup").status == 200
     log = cluster.log_path(1)
-    eventually(lambda: "user 'default' at 127.0.0.1:" in log.read_text(), "the backup is logged")
+    line = re.compile(r"user default at 127\.0\.0\.1:\d+ downloads a backup")
+    eventually(lambda: line.search(log.read_text()), "the backup is logged")
 
 
 def test_wrong_password_is_in_the_acl_log(cluster, admin):

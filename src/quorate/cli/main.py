@@ -28,6 +28,7 @@ _COMMANDS = {
     "member": "quorate.cli.member",
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
+    "backup": "quorate.cli.backup",
     "recover": "quorate.cli.recover",
     "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",

@@ -27,8 +27,12 @@ def audit_lines(connection: Connection, command: Command, words: Arguments) -> l
     shown = [printable(word) for word in words[:_SHOWN_WORDS]]
     if name == "acl|setuser":
         shown[3:] = map(without_hash, prepare_rules(words[3:]))
-    user = _quoted(printable(connection.state.user_name))
-    return [f"user {user} at {connection.addresses[0]} sent: {' '.join(map(_quoted, shown))}"]
+    return [f"{describe_client(connection)} sent: {' '.join(map(_quoted, shown))}"]
+
+
+def describe_client(connection: Connection) -> str:
+    """Returns the user and the address of a client, for the node's log."""
+    return f"user {_quoted(printable(connection.state.user_name))} at {connection.addresses[0]}"
 
 
 def _quoted(word: str) -> str:

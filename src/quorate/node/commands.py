@@ -128,6 +128,9 @@ QUORATE.add(
     "Asks another member a command.",
 )
 QUORATE.add(
+    "QUORATE.BACKUP subcommand", "admin noscript @quorate", "Hands out a backup of the cluster."
+)
+QUORATE.add(
     "QUORATE.BATCH session token seq length command [argument ...]",
     "write",
     "Commands of a session, in order and each at most once.",

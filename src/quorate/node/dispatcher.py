@@ -12,6 +12,7 @@ from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.acl_command import change_users
 from quorate.node.audit import audit_lines
+from quorate.node.backups import Backups
 from quorate.node.batches import parse_batch
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser, find_command
@@ -52,6 +53,7 @@ class Dispatcher:
         parser: Parser,
         guard: Guard,
         pending: PendingRequests,
+        backups: Backups,
         memory: ClientMemory,
         connections: dict[int, Connection],
     ) -> None:
@@ -66,6 +68,7 @@ class Dispatcher:
         self._parser = parser
         self._guard = guard
         self._pending = pending
+        self._backups = backups
         self._memory = memory
         self._connections = connections
         self._local_calls: dict[int, LocalCalls] = {}  # by connection
@@ -75,17 +78,20 @@ class Dispatcher:
     @property
     def has_effects(self) -> bool:
         """Whether commands have left work for the gateway or the driver."""
-        return bool(self.killed or self._audit) or self._sleep_us > 0
+        return bool(self.killed or self._audit or self._backups.jobs) or self._sleep_us > 0
 
     def hand_over(self, ready: GatewayReady) -> None:
-        """Gives the driver the time to sleep, and the lines for the node's log."""
+        """Gives the driver the time to sleep, the jobs of a backup, and the lines for the log."""
+        if self._backups.jobs:
+            self._backups.hand_over(ready)
         if self._sleep_us:
             ready.sleep_us, self._sleep_us = ready.sleep_us + self._sleep_us, 0
         if self._audit:
             ready.audit, self._audit = (*ready.audit, *self._audit), []
 
     def forget(self, connection: Connection) -> None:
-        """Drops the local part of a disconnected client's transaction, and notes a lost reply."""
+        """Drops what a disconnected client has begun on this node, and notes a lost reply."""
+        self._backups.forget(connection)
         self._local_calls.pop(connection.id, None)
         self._monitors.remove(connection.id)
         if connection.running[Write] and not connection.state.muted_requests:
@@ -136,6 +142,9 @@ class Dispatcher:
                 return
             if command.name == "acl" and connection.clearance.has_changed_users:
                 self._change_users(connection, command, arguments, now)
+                return
+            if command.name == "quorate.backup":
+                self._back_up(connection, command, arguments, now)
                 return
         size = pending_bytes(arguments)
         request = self._parser.parse(command, arguments, state, size)
@@ -272,6 +281,23 @@ class Dispatcher:
         """
         length = self._replica.query(query)
         return length if isinstance(length, int) else 0  # a value of another type
+
+    def _back_up(
+        self, connection: Connection, command: Command, words: list[bytes], now: int
+    ) -> None:
+        """Handles `QUORATE.BACKUP`. Requests behind a `BEGIN` wait for its reply."""
+        command.syntax.check_length(words)
+        size = pending_bytes(words)
+        check = partial(self._guard.check, connection, command, words, now)
+        read = self._backups.begin(connection, words, check, now)
+        if read is not None:
+            slot = self._pending.add(connection, read, size=size, now=now)
+            slot.measure(command, words, size)
+            connection.awaited = slot
+        elif not self._backups.hold_for_piece(connection, words, now):
+            reply = self._backups.answer(connection, words, now)
+            connection.answer(encode_reply(reply, connection.state.protocol))
+            connection.measure_answer(command, words, size, now)
 
     def _change_users(
         self, connection: Connection, command: Command, words: list[bytes], now: int

@@ -12,6 +12,8 @@ import msgspec
 from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.node.admin_setter import AdminSetter
+from quorate.node.backup_jobs import BackupResult
+from quorate.node.backups import Backups
 from quorate.node.client_memory import ClientMemory
 from quorate.node.commands import Parser
 from quorate.node.connection import Connection, Slot
@@ -76,6 +78,7 @@ class Gateway:
         self._known = commands.logins.known
         self._holds = Holds(replica, self._active)
         self._guard = Guard(commands.logins, self._holds, self._parser, replica.raft, limits)
+        self._backups = Backups(replica, self._holds)
         self._login_watch = LoginWatch(commands.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits, self._memory)
         self._dispatcher = Dispatcher(
@@ -85,6 +88,7 @@ class Gateway:
             parser=self._parser,
             guard=self._guard,
             pending=self._pending,
+            backups=self._backups,
             memory=self._memory,
             connections=self._connections,
         )
@@ -157,9 +161,9 @@ class Gateway:
         if connection is not None:
             self._active.pop(connection_id, None)
             self._wanting_room.pop(connection_id, None)
+            self._holds.forget(connection)  # first, so that nothing can release it
             self._dispatcher.forget(connection)
             self._login_watch.forget(connection_id)
-            self._holds.forget(connection)
             self._pending.forget(connection)
             connection.drop()
             self._memory.forget(connection_id, now)
@@ -281,6 +285,10 @@ class Gateway:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
         self._pending.question_answered(ticket, reply)
 
+    def backup_job_done(self, result: BackupResult) -> None:
+        """Takes in the result of one of `GatewayReady.backup_jobs`."""
+        self._backups.take_result(result)
+
     def advance(
         self,
         ready: GatewayReady,
@@ -308,6 +316,8 @@ class Gateway:
         self._follow_users(ready, now, can_submit=can_submit)
         if lines := self._script_log.take_lines(self._replica.state.machine, now):
             ready.audit = (*ready.audit, *lines)
+        if self._backups.deadline is not None:
+            self._backups.expire(now)
         self._holds.release_due(now)
         dispatcher = self._dispatcher
         dispatcher.finish_transactions(now)
@@ -342,6 +352,7 @@ class Gateway:
         ):
             return now
         due = earliest(self._memory.deadline(), self._pending.deadline(now))
+        due = earliest(due, self._backups.deadline)
         return earliest(due, self._holds.deadline())
 
     @property

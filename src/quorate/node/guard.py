@@ -48,6 +48,7 @@ _OF_THE_CLUSTER = frozenset(
     {
         "exec",
         "once",
+        "quorate.backup",
         "quorate.exec",
         "quorate.read",
         "quorate.session",

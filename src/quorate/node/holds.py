@@ -1,4 +1,4 @@
-"""Connections that wait before their next request is looked at: for a time, or for a read index."""
+"""Connections that wait before their next request: for a time, a read index, or the disk."""
 
 import heapq
 
@@ -63,7 +63,7 @@ class Holds:
         if connection is not None:
             if self._replica.raft.last_index > 1:
                 connection.clearance.present_for = connection.clearance.asked_for
-            self._release(connection)
+            self.release(connection)
 
     def deadline(self) -> int | None:
         """Returns when to call `release_due`."""
@@ -74,11 +74,13 @@ class Holds:
         while self._deadlines and self._deadlines[0][0] <= now:
             connection = self._held.get(heapq.heappop(self._deadlines)[1])
             if connection is not None:
-                self._release(connection)
+                self.release(connection)
 
-    def _release(self, connection: Connection) -> None:
-        self.forget(connection)
-        self._active[connection.id] = connection
+    def release(self, connection: Connection) -> None:
+        """Lets a connection go on, if it is held."""
+        if connection.hold:
+            self.forget(connection)
+            self._active[connection.id] = connection
 
     def forget(self, connection: Connection) -> None:
         """Ends the hold of a connection, if it has one."""

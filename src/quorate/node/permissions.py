@@ -12,6 +12,7 @@ from quorate.node.requests import printable
 WITHOUT_RULES = frozenset(
     {
         "once",
+        "quorate.backup",
         "quorate.batch",
         "quorate.cluster",
         "quorate.exec",
@@ -24,7 +25,10 @@ WITHOUT_RULES = frozenset(
         "quorate.watch",
     }
 )
-"""What our clients need. Every user may send these; they are checked by what they contain."""
+"""What our clients need. These are checked by what they contain, or by what they amount to."""
+
+_NEEDED_FOR_BACKUPS = ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"])
+"""A backup has all keys and all users, so it is for users that could allow themselves all."""
 
 
 def has_unknown_subcommand(command: Command, words: Arguments) -> bool:
@@ -49,6 +53,9 @@ def check_call(user: User, command: Command, words: Arguments, parser: Parser) -
         command.syntax.check_length(words)
     if command.name == "quorate.exec":
         transactions.check(parser.transaction(words, None, user.id), user)
+    elif command.name == "quorate.backup":
+        for needed in _NEEDED_FOR_BACKUPS:
+            user.check(COMMANDS[needed[0]], needed)
     elif command.name in INTERNAL_READS:
         user.check(INTERNAL_READS[command.name], words)
     elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
@@ -66,6 +73,8 @@ def check_name(rule: str) -> None:
         if name not in MISSING_COMMANDS:
             raise RuleError(UNKNOWN_NAME)
         return
+    if name == "quorate.backup":
+        raise RuleError("A backup has no rule of its own: it needs +quorate.snapshot +acl|setuser")
     if name in WITHOUT_RULES and rule[0] == "-":
         raise RuleError(
             "Every user may send this command; the commands that it carries are checked"

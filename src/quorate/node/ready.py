@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.kv.users import Users
+from quorate.node.backup_jobs import BackupJob
 from quorate.node.connection import Slot
 from quorate.node.requests import Question
 from quorate.replica.ready import ReplicaReady
@@ -20,6 +21,7 @@ class GatewayReady(msgspec.Struct):
         killed: the same for those that another client has ended.
         questions: commands to pass on to other members: (ticket, client address, question). Each
             needs `question_answered`.
+        backup_jobs: work on the files of a backup. Each needs `backup_job_done`.
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
         audit: lines for the node's log.
         users: to save for the next start, if they have changed.
@@ -32,6 +34,7 @@ class GatewayReady(msgspec.Struct):
     evicted: list[int] = msgspec.field(default_factory=list)
     killed: list[int] = msgspec.field(default_factory=list)
     questions: list[tuple[int, str, Question]] = msgspec.field(default_factory=list)
+    backup_jobs: tuple[BackupJob, ...] = ()
     sleep_us: int = 0
     audit: tuple[str, ...] = ()
     users: Users | None = None

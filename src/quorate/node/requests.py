@@ -6,8 +6,12 @@ from typing import Any, ClassVar
 import msgspec
 
 from quorate.codec.batch import Operation
+from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+
+EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
+"""For a read that only has to be confirmed. It takes no time and needs no permission."""
 
 
 def printable(argument: bytes, longest: int = 128) -> str:

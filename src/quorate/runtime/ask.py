@@ -1,10 +1,12 @@
-"""Sends single commands to particular servers, to inspect a cluster.
+"""Sends commands to particular servers, to inspect a cluster.
 
 Unlike a Clerk, this neither looks for the leader nor repeats commands.
 """
 
 import asyncio
-from collections.abc import Sequence
+import contextlib
+from collections import deque
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -18,9 +20,14 @@ from quorate.runtime.connecting import connect
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
-_READ_BYTES = 64 * 1024
+_READ_BYTES = 256 * 1024
 _AT_LOGIN = " at the login, which is slow after wrong passwords"
-_NO_NODE = "is no node of Quorate: something else answers there"
+NO_NODE = "is no node of Quorate: something else answers there"
+_CLOSED = "it closed the connection"
+_CLOSED_AT_ONCE = (
+    f"{_CLOSED}. If it is a node's address for the other nodes (--peer), give the one for clients "
+    "(--client)"
+)
 
 _decode_status = msgspec.json.Decoder(NodeStatus).decode
 
@@ -53,67 +60,103 @@ async def ask(
         NoAnswerError: no reply came.
     """
     deadline = asyncio.get_running_loop().time() + timeout_s
-    address = parse_address(server)
-    is_logging_in = False
-    stream: Stream | None = None
-    try:
-        connected = await connect(address, timeout_s=timeout_s)
-        async with asyncio.timeout_at(deadline):
-            reader, writer = await asyncio.open_connection(sock=connected)
-            try:
-                stream = stream_to(server, access.tls)
-                if access.login:  # alone: after a refusal, the command would run as `default`
-                    is_logging_in = True
-                    reply = _unless_refused(
-                        server, await _call(stream, reader, writer, access.login)
-                    )
-                    if isinstance(reply, ErrorReply):
-                        raise UncheckedLoginError(f"{server} did not check the login: {reply}")
-                    is_logging_in = False
-                return _unless_refused(server, await _call(stream, reader, writer, arguments))
-            finally:
-                writer.transport.abort()
-    except TimeoutError as error:
-        silence = f"{server} did not answer within {round(timeout_s, 1):g} s"
-        if isinstance(stream, TlsStream) and not stream.is_established:
-            raise NoAnswerError(f"{silence} in the TLS handshake") from error
-        if is_logging_in:
-            raise UncheckedLoginError(f"{silence}{_AT_LOGIN}") from error
-        raise NoAnswerError(silence) from error
-    except OSError as error:
-        if problem := tls_problem(error):
-            raise AccessRefusedError(f"{server} cannot be used with TLS: {problem}") from error
-        raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
-    except ProtocolError as error:
-        raise NoAnswerError(f"{server} {_NO_NODE}") from error
+    with contextlib.closing(ServerConnection(server, access, timeout_s=timeout_s)) as connection:
+        await connection.open()
+        connection.submit(*arguments)
+        return await connection.next_reply(deadline)
 
 
-def _unless_refused(server: str, reply: ReceivedReply) -> ReceivedReply:
-    if access_error_of(reply) is not None:
-        raise AccessRefusedError(f"{server} refuses: {reply!s}")
-    return reply
+class ServerConnection:
+    """A connection to one server. Its coroutines raise the errors of `ask`.
 
+    Args:
+        server: `HOST:PORT`.
+        access: TLS and the login.
+        timeout_s: for connecting with the login, and for each reply.
+    """
 
-async def _call(
-    stream: Stream,
-    reader: asyncio.StreamReader,
-    writer: asyncio.StreamWriter,
-    command: Sequence[bytes],
-) -> ReceivedReply:
-    output = stream.send(encode_command(*command))
-    while True:
-        if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
-            writer.write(output)
-        data = await reader.read(_READ_BYTES)
-        if not data:
-            break
-        replies, output = stream.receive(data)
-        if replies:
-            return replies[0]
-    raise ConnectionResetError(
-        "it closed the connection. If it is a node's address for the other nodes (--peer), give "
-        "the one for clients (--client)"
-    )
+    def __init__(self, server: str, access: Access, *, timeout_s: float) -> None:
+        self._server = server
+        self._access = access
+        self._timeout_s = timeout_s
+        self._stream: Stream | None = None
+        self._ends: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._unsent: list[bytes] = []
+        self._replies: deque[ReceivedReply] = deque()
+        self._is_logging_in = False
+        self._has_replied = False
+
+    async def open(self) -> None:
+        """Connects and logs in."""
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        with self._explained_errors():
+            connected = await connect(parse_address(self._server), timeout_s=self._timeout_s)
+            async with asyncio.timeout_at(deadline):
+                self._ends = await asyncio.open_connection(sock=connected)
+            self._stream = stream_to(self._server, self._access.tls)
+        if self._access.login:  # alone: after a refusal, a command would run as `default`
+            self._is_logging_in = True
+            self.submit(*self._access.login)
+            reply = await self.next_reply(deadline)
+            if isinstance(reply, ErrorReply):
+                raise UncheckedLoginError(f"{self._server} did not check the login: {reply}")
+            self._is_logging_in = False
+
+    def submit(self, *words: bytes) -> None:
+        """Adds a command; it is sent when `next_reply` has to wait."""
+        self._unsent.append(encode_command(*words))
+
+    async def next_reply(self, deadline: float | None = None) -> ReceivedReply:
+        """Returns the next reply; a deadline in the loop's time takes the place of the timeout."""
+        if not self._replies:
+            deadline = deadline or asyncio.get_running_loop().time() + self._timeout_s
+            with self._explained_errors():
+                async with asyncio.timeout_at(deadline):
+                    await self._receive_replies()
+        reply = self._replies.popleft()
+        if access_error_of(reply) is not None:
+            raise AccessRefusedError(f"{self._server} refuses: {reply!s}")
+        return reply
+
+    def close(self) -> None:
+        """Ends the connection at once."""
+        if self._ends is not None:
+            self._ends[1].transport.abort()
+
+    async def _receive_replies(self) -> None:
+        assert self._ends is not None
+        assert self._stream is not None
+        reader, writer = self._ends
+        output = self._stream.send(b"".join(self._unsent)) if self._unsent else b""
+        self._unsent.clear()
+        while not self._replies:
+            if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
+                writer.write(output)
+            data = await reader.read(_READ_BYTES)
+            if not data:
+                raise ConnectionResetError(_CLOSED if self._has_replied else _CLOSED_AT_ONCE)
+            replies, output = self._stream.receive(data)
+            self._replies += replies
+        self._has_replied = True
+
+    @contextlib.contextmanager
+    def _explained_errors(self) -> Iterator[None]:
+        server = self._server
+        try:
+            yield
+        except TimeoutError as error:
+            silence = f"{server} did not answer within {round(self._timeout_s, 1):g} s"
+            if isinstance(self._stream, TlsStream) and not self._stream.is_established:
+                raise NoAnswerError(f"{silence} in the TLS handshake") from error
+            if self._is_logging_in:
+                raise UncheckedLoginError(f"{silence}{_AT_LOGIN}") from error
+            raise NoAnswerError(silence) from error
+        except OSError as error:
+            if problem := tls_problem(error):
+                raise AccessRefusedError(f"{server} cannot be used with TLS: {problem}") from error
+            raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
+        except ProtocolError as error:
+            raise NoAnswerError(f"{server} {NO_NODE}") from error
 
 
 def command_to_member(member: int | None, *command: bytes) -> tuple[bytes, ...]:
@@ -141,7 +184,7 @@ async def read_status(
         raise NoAnswerError(f"{server} cannot ask node {member}: {reply.text}")
     status = parse_status(reply) if isinstance(reply, bytes) else None
     if status is None:
-        raise NoAnswerError(f"{server} {_NO_NODE}")
+        raise NoAnswerError(f"{server} {NO_NODE}")
     return status
 
 

@@ -14,6 +14,7 @@ from typing import Protocol
 from quorate.codec.errors import DecodeError
 from quorate.kv.replies import ErrorReply
 from quorate.kv.users import Users
+from quorate.node.backup_jobs import BackupResult
 from quorate.node.node import Node
 from quorate.node.requests import Question
 from quorate.raft.configuration import Membership, NodeId
@@ -22,6 +23,7 @@ from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, Re
 from quorate.replica.ready import ReplicaReady
 from quorate.runtime.access import Access
 from quorate.runtime.ask import NoAnswerError, ask
+from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.batcher import Batcher
 from quorate.runtime.clients import Clients
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
@@ -91,6 +93,7 @@ class Driver:
         peers: the links to other servers.
         log: the durable log.
         snapshots: on the disk.
+        backups: reads their files; `stop` closes it. None if the node has no port for clients.
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
@@ -105,6 +108,7 @@ class Driver:
         peers: Peers,
         log: Log,
         snapshots: SnapshotKeeper,
+        backups: BackupWorker | None = None,
         on_failure: Callable[[Exception], None] | None = None,
         save_users: Callable[[Users], None] | None = None,
         tls: NodeTls | None = None,
@@ -116,6 +120,7 @@ class Driver:
         self._peers = peers
         self._log = log
         self._snapshots = snapshots
+        self._backups = backups
         self._on_failure = on_failure
         self._save_users = save_users
         self._tls = tls
@@ -154,6 +159,8 @@ class Driver:
             asking.cancel()
         if self._timer is not None:
             self._timer.cancel()
+        if self._backups is not None:
+            self._backups.close()
 
     async def leave(self) -> None:
         """Stops reading from clients, answers what was read, and hands leadership over.
@@ -359,6 +366,9 @@ class Driver:
                 asking = self._loop.create_task(self._pass_on(ticket, server, question))
                 self._asking.add(asking)
                 asking.add_done_callback(self._asking.discard)
+            for job in ready.clients.backup_jobs:
+                assert self._backups is not None, "a node with clients has a worker for backups"
+                self._backups.do(job, self._backup_job_done)
             has_more = self._use_disk(ready.replica)
         self._batcher.replies_sent(replies)
         if self._batcher.needs_check:
@@ -386,6 +396,10 @@ class Driver:
         except NoAnswerError as error:
             reply = ErrorReply("TRYAGAIN", str(error))
         self._node.gateway.question_answered(ticket, reply)
+        self._schedule_turn()
+
+    def _backup_job_done(self, result: BackupResult) -> None:
+        self._node.gateway.backup_job_done(result)
         self._schedule_turn()
 
     def _note_membership(self) -> None:

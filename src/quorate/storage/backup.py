@@ -5,93 +5,99 @@ forgotten its log. `disaster` makes a new cluster from it. The identity comes la
 so an archive that was cut off unpacks to no data directory at all. `backup_reader` reads one.
 """
 
+import re
 import tarfile
-from collections.abc import Iterator
-from itertools import islice
 
 import msgspec
 
 from quorate.storage import identity, users_file
-from quorate.storage.disk import File
 from quorate.storage.errors import CorruptionError
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshot_file import read_sections
 from quorate.storage.store import Store
 from quorate.storage.wal import empty_segment
 
-PIECE_BYTES = 256 * 1024
-_SECTIONS_AT_A_TIME = 16
+CHECKED_AT_A_TIME_BYTES = 4 * 1024 * 1024
+_LONGEST_CLUSTER_IN_NAME = 128
 _END_OF_ARCHIVE = bytes(2 * tarfile.BLOCKSIZE)
 
 
-class Backup:
-    """One archive. It is made in the store's thread; then any one thread may call its methods.
+def cluster_in_file_name(cluster_id: str) -> str:
+    """Returns a cluster's id in characters that are safe at the beginning of a file's name."""
+    return re.sub(r"^[.-]|[^\w.-]", "_", cluster_id[:_LONGEST_CLUSTER_IN_NAME], flags=re.ASCII)
 
-    The methods raise `StorageError` if the snapshot cannot be read. The node can go on.
+
+class Backup:
+    """The archive of the newest snapshot, as a `Readable` for any one thread.
+
+    The snapshot stays readable when a newer one replaces it. Opening and all methods raise
+    `StorageError` if it cannot be read. The node can go on.
 
     Args:
         store: has a snapshot.
         date_s: of the files, in seconds since 1970.
 
     Attributes:
-        index: of the last entry that the backup covers; known after `open`.
-        size: of the archive, in bytes; known after `open`.
+        index: of the last entry that the backup covers.
+        size: of the archive, in bytes.
     """
 
     def __init__(self, store: Store, *, date_s: int) -> None:
-        self.index = self.size = 0
-        self._snapshots = store.snapshots
-        self._date_s = date_s
-        self._small_files = {segment_name(1): empty_segment()}
-        if store.users is not None:  # else a node would need no login until it has the snapshot's
-            self._small_files[users_file.FILE_NAME] = users_file.encode_users(store.users)
-        outdated = msgspec.structs.replace(store.identity, is_outdated=True)
-        self._small_files[identity.FILE_NAME] = identity.encode_identity(outdated)
-        self._file: File | None = None
-        self._unchecked: Iterator[bytes] = iter(())
-        self._pieces: Iterator[bytes] = iter(())
+        stored, self._name, self._file = store.snapshots.open_newest()
+        self._snapshot_size = stored.size
+        self._head = _header(self._name, stored.size, date_s)
+        self._tail = _padding(stored.size)
+        for name, data in _small_files(store).items():
+            self._tail += _header(name, len(data), date_s) + data + _padding(len(data))
+        self._tail += _END_OF_ARCHIVE
+        self._unchecked = read_sections(self._file, self._name)
+        self.index = stored.metadata.index
+        self.size = len(self._head) + stored.size + len(self._tail)
 
-    def open(self) -> None:
-        """Opens the newest snapshot. It stays readable when a newer one replaces it."""
-        stored, name, self._file = self._snapshots.open_newest()
-        head = self._header(name, stored.size)
-        tail = _padding(stored.size)
-        for small_name, data in self._small_files.items():
-            tail += self._header(small_name, len(data)) + data + _padding(len(data))
-        tail += _END_OF_ARCHIVE
-        self.index, self.size = stored.metadata.index, len(head) + stored.size + len(tail)
-        self._unchecked = read_sections(self._file, name)
-        self._pieces = _pieces(head, self._file, name, stored.size, tail)
+    def check_more(self) -> int:
+        """Checks the next part of the snapshot; returns its size, 0 when all of it is intact."""
+        size = 0
+        for section in self._unchecked:
+            size += len(section)
+            if size >= CHECKED_AT_A_TIME_BYTES:
+                break
+        return size
 
-    def check_more(self) -> bool:
-        """Checks the next part of the snapshot; returns False when all of it is intact."""
-        return bool(list(islice(self._unchecked, _SECTIONS_AT_A_TIME)))
-
-    def read_more(self) -> bytes:
-        """Returns the next piece of the archive; nothing at its end."""
-        return next(self._pieces, b"")
+    def read_at(self, offset: int, length: int) -> bytes:
+        """Returns the bytes from `offset` on; fewer than `length` only at the end."""
+        data = self._head[offset : offset + length]
+        start = offset + len(data) - len(self._head)  # in the snapshot
+        wanted = min(length - len(data), self._snapshot_size - start)
+        if wanted > 0:
+            piece = self._file.read_at(start, wanted)
+            if len(piece) < wanted:
+                raise CorruptionError(self._name, start + len(piece), "the file ends too early")
+            data += piece
+        if len(data) < length:
+            start = offset + len(data) - len(self._head) - self._snapshot_size  # in the tail
+            data += self._tail[start : start + length - len(data)]
+        return data
 
     def close(self) -> None:
         """Closes the snapshot."""
-        if self._file is not None:
-            self._file.close()
+        self._file.close()
 
-    def _header(self, name: str, size: int) -> bytes:
-        header = tarfile.TarInfo(name)
-        header.size, header.mtime, header.mode = size, self._date_s, 0o600
-        return header.tobuf()
+
+def _small_files(store: Store) -> dict[str, bytes]:
+    """Returns the files behind the snapshot. The store replaces its values, and changes none."""
+    files = {segment_name(1): empty_segment()}
+    users = store.users
+    if users is not None:  # else a node would need no login until it has the snapshot's
+        files[users_file.FILE_NAME] = users_file.encode_users(users)
+    outdated = msgspec.structs.replace(store.identity, is_outdated=True)
+    return files | {identity.FILE_NAME: identity.encode_identity(outdated)}
+
+
+def _header(name: str, size: int, date_s: int) -> bytes:
+    header = tarfile.TarInfo(name)
+    header.size, header.mtime, header.mode = size, date_s, 0o600
+    return header.tobuf()
 
 
 def _padding(size: int) -> bytes:
     return bytes(-size % tarfile.BLOCKSIZE)
-
-
-def _pieces(head: bytes, file: File, name: str, size: int, tail: bytes) -> Iterator[bytes]:
-    yield head
-    for offset in range(0, size, PIECE_BYTES):
-        length = min(PIECE_BYTES, size - offset)
-        piece = file.read_at(offset, length)
-        if len(piece) < length:
-            raise CorruptionError(name, offset + len(piece), "the file ends too early")
-        yield piece
-    yield tail

@@ -1,14 +1,25 @@
-"""Finds the snapshot and the identity in a backup (`backup`), without unpacking it."""
+"""Finds the snapshot and the identity in a backup (`backup`), without unpacking it.
+
+It also reads a backup that was unpacked and packed again: in any order, in a folder, and with other
+files beside it.
+"""
 
 import tarfile
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from quorate.storage import identity
-from quorate.storage.disk import Readable
-from quorate.storage.errors import StorageError
+from quorate.codec.errors import DecodeError
+from quorate.raft.snapshot import SnapshotMetadata
+from quorate.storage import identity, users_file
+from quorate.storage.disk import SECTOR_SIZE, Readable
+from quorate.storage.errors import CorruptionError, StorageError
 from quorate.storage.readables import ReadablePart, ReadingStream
+from quorate.storage.snapshot_file import check_snapshot
 
-_MAX_IDENTITY_BYTES = 1024 * 1024
+MAX_FILES = 1000
+"""In the archive; a backup has four."""
+MAX_SMALL_BYTES = 64 * 1024 * 1024
+"""Of each thing that is read at once: a header of the archive, the identity, the users."""
 _COMPRESSIONS = {
     b"\x1f\x8b": "gunzip",
     b"BZh": "bunzip2",
@@ -16,6 +27,8 @@ _COMPRESSIONS = {
     b"\x28\xb5\x2f\xfd": "unzstd",
     b"PK\x03\x04": "unzip",
 }
+_MALFORMED = (tarfile.TarError, ValueError, IndexError, OverflowError, RecursionError)
+"""What `tarfile` raises for headers that make no sense."""
 
 
 class NoBackupError(StorageError):
@@ -35,54 +48,117 @@ class BackupContents(NamedTuple):
 
 
 def read_backup(file: Readable, location: str) -> BackupContents:
-    """Reads the table of contents and the identity; `location` names the file in errors.
+    """Reads and checks everything but the snapshot; `location` names the file in errors.
 
     Raises:
-        NoBackupError: the file is something else, or was cut off.
-        CorruptionError: the identity is not what was written.
+        NoBackupError: the file is something else, was cut off, or is damaged.
         UnsupportedFormatError: a later release wrote it.
     """
     parts = _parts(file, location)
     snapshots = [part for name, part in parts.items() if name.endswith(".snapshot")]
-    described = parts.get(identity.FILE_NAME)
-    if described is not None:
-        found = identity.decode_identity(described.read_at(0, _MAX_IDENTITY_BYTES), location)
-        # A node's own directory has a log too, which must not be left out silently.
-        if found.is_outdated and len(snapshots) == 1:
-            return BackupContents(found.cluster_id, snapshots[0])
+    logs = [part for name, part in parts.items() if name.endswith(".wal")]
+    if identity.FILE_NAME not in parts:
+        raise _cut_off(location) if snapshots or logs else _no_backup(location)
+    try:
+        found = identity.decode_identity(_content(parts[identity.FILE_NAME]), location)
+        if users_file.FILE_NAME in parts:
+            users_file.decode_users(_content(parts[users_file.FILE_NAME]), location)
+    except CorruptionError as error:
+        raise _damaged(location, error.reason) from error
+    except DecodeError as error:
+        raise _damaged(location, "the users do not match their checksum") from error
+    # A node's own directory has a log too, which must not be left out silently.
+    if not found.is_outdated or len(snapshots) > 1 or any(log.size > SECTOR_SIZE for log in logs):
         raise NoBackupError(
             f"{location} is a copy of a node's data directory, not a file of `quorate backup`: "
             "unpack it, and use `quorate recover`"
         )
-    if snapshots:
+    if not snapshots:
         raise _cut_off(location)
-    raise _no_backup(location)
+    return BackupContents(found.cluster_id, snapshots[0])
+
+
+def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:
+    """Reads all of a backup and compares its checksums.
+
+    Returns:
+        The id of its cluster, and what its snapshot covers.
+
+    Raises:
+        NoBackupError: see `read_backup`.
+        UnsupportedFormatError: a later release wrote it.
+    """
+    contents = read_backup(file, location)
+    try:
+        return contents.cluster_id, check_snapshot(contents.snapshot, location)
+    except CorruptionError as error:
+        raise _damaged(location, f"{error.reason} in its snapshot") from error
+
+
+class _HeaderStream(ReadingStream):
+    """Keeps `tarfile` from following a header that names an absurd size."""
+
+    def read(self, size: int = -1, /) -> bytes:
+        if not 0 <= size <= MAX_SMALL_BYTES or self.tell() < 0:
+            raise tarfile.ReadError("a header has a wrong size")
+        return super().read(size)
 
 
 def _parts(file: Readable, location: str) -> dict[str, Readable]:
-    """Returns the files in a tar archive, by their names without folders."""
+    """Returns the files of a data directory in a tar archive, by their names without folders."""
     parts: dict[str, Readable] = {}
     try:
-        with tarfile.TarFile(fileobj=ReadingStream(file)) as tar:
-            for member in tar:
-                if member.isreg():
-                    part = ReadablePart(file, start=member.offset_data, size=member.size)
-                    parts[member.name.rpartition("/")[2]] = part
-    except tarfile.TarError as error:
-        if parts:
-            raise _cut_off(location) from error
-        beginning = file.read_at(0, 8)
-        for magic, program in _COMPRESSIONS.items():
-            if beginning.startswith(magic):
-                raise NoBackupError(
-                    f"{location} is compressed: unpack it first, with {program}"
-                ) from error
-        raise _no_backup(location) from error
+        with tarfile.TarFile(fileobj=_HeaderStream(file)) as tar:
+            for number, member in enumerate(tar):
+                if number == MAX_FILES or member.size < 0:
+                    raise _no_backup(location)
+                name = PurePosixPath(member.name).name
+                if member.isreg() and _is_of_node(name):
+                    _check_member(member, location, is_repeated=name in parts)
+                    parts[name] = ReadablePart(file, start=member.offset_data, size=member.size)
+    except _MALFORMED as error:
+        raise _cut_off(location) if parts else _no_archive(file, location) from error
     return parts
 
 
+def _is_of_node(name: str) -> bool:
+    if name.startswith("._"):  # the tar of macOS keeps a file's attributes under such a name
+        return False
+    is_small_file = name in {identity.FILE_NAME, users_file.FILE_NAME}
+    return is_small_file or name.endswith((".snapshot", ".wal"))
+
+
+def _check_member(member: tarfile.TarInfo, location: str, *, is_repeated: bool) -> None:
+    if is_repeated:
+        raise NoBackupError(f"{location} holds the files of several backups or nodes: give one")
+    if member.issparse():
+        raise NoBackupError(
+            f"{location} was packed with sparse files: unpack it, and pack it without --sparse"
+        )
+
+
+def _content(part: Readable) -> bytes:
+    return part.read_at(0, MAX_SMALL_BYTES)
+
+
+def _no_archive(file: Readable, location: str) -> NoBackupError:
+    if not file.size:
+        return NoBackupError(f"{location} is empty: copy it again, or take another backup")
+    beginning = file.read_at(0, 8)
+    for magic, program in _COMPRESSIONS.items():
+        if beginning.startswith(magic):
+            return NoBackupError(f"{location} is compressed: unpack it first, with {program}")
+    return _no_backup(location)
+
+
 def _cut_off(location: str) -> NoBackupError:
-    return NoBackupError(f"{location} ends too early: copy it again, or take another backup")
+    return NoBackupError(
+        f"{location} ends too early, or is damaged: copy it again, or take another backup"
+    )
+
+
+def _damaged(location: str, reason: str) -> NoBackupError:
+    return NoBackupError(f"{location} is damaged ({reason}): copy it again, or take another backup")
 
 
 def _no_backup(location: str) -> NoBackupError:

@@ -38,8 +38,13 @@ def load_users(disk: Disk) -> Users | None:
     file = disk.open(FILE_NAME)
     content = file.read_all()
     file.close()
+    return decode_users(content, disk.location(FILE_NAME))
+
+
+def decode_users(content: bytes, location: str) -> Users:
+    """Decodes the content of the file, or raises `DecodeError`; `location` names it in errors."""
     data = content[_CHECKSUM_BYTES:]
-    problem = f"{disk.location(FILE_NAME)} is damaged"
+    problem = f"{location} is damaged"
     if crc32c.value(data) != int.from_bytes(content[:_CHECKSUM_BYTES]):
         raise DecodeError(problem)
     try:

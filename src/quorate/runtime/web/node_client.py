@@ -8,10 +8,8 @@ import asyncio
 from http import HTTPStatus
 from typing import Any
 
-from quorate.kv.keys import INTERNAL
-from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply
-from quorate.node.requests import Read
+from quorate.node.requests import EMPTY_QUERY, Read
 from quorate.runtime.clients import Clients
 from quorate.runtime.web.messages import HttpError
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
@@ -21,7 +19,7 @@ MAX_REPLY_BYTES = 8 * 1024 * 1024
 
 Words = tuple[bytes | str | int, ...]
 
-_EMPTY_READ = Read(Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"]))
+_EMPTY_READ = Read(EMPTY_QUERY)
 _STATUSES = {
     "NOAUTH": HTTPStatus.UNAUTHORIZED,
     "WRONGPASS": HTTPStatus.UNAUTHORIZED,
@@ -34,8 +32,12 @@ _STATUSES = {
 def checked(reply: ReceivedReply) -> Any:  # noqa: ANN401 - the command decides the shape
     """Returns a reply, or raises `HttpError` if it is an error."""
     if isinstance(reply, ErrorReply):
-        raise HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))
+        raise http_error(reply)
     return reply
+
+
+def http_error(reply: ErrorReply) -> HttpError:
+    return HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))
 
 
 class NodeClient:
@@ -66,15 +68,21 @@ class NodeClient:
 
     async def pipeline(self, *commands: Words) -> list[ReceivedReply]:
         """Returns the replies to commands, errors included."""
-        self._unsent += b"".join(encode_command(*words) for words in commands)
-        # Not in this task: an error of the node has to reach the event loop, which stops the node.
-        asyncio.get_running_loop().call_soon(self._feed)
+        self._submit(b"".join(encode_command(*words) for words in commands))
         return await self._take_replies(len(commands))
+
+    def submit(self, *words: bytes) -> None:
+        """Sends a command; `next_reply` has to come before the next one."""
+        self._submit(encode_command(*words))
+
+    async def next_reply(self) -> ReceivedReply:
+        """Returns the reply to that command, which may be an error."""
+        return (await self._take_replies(1))[0]
 
     async def confirm_read(self) -> None:
         """Makes a linearizable read that needs no login, and drops its result."""
         asyncio.get_running_loop().call_soon(self._request_read)
-        checked((await self._take_replies(1))[0])
+        checked(await self.next_reply())
 
     def close(self) -> None:
         """Disconnects."""
@@ -89,6 +97,11 @@ class NodeClient:
             await self._has_news.wait()
         replies, self._replies, self._reply_bytes = self._replies, [], 0
         return replies
+
+    def _submit(self, commands: bytes) -> None:
+        self._unsent += commands
+        # Not in this task: an error of the node has to reach the event loop, which stops the node.
+        asyncio.get_running_loop().call_soon(self._feed)
 
     def _feed(self) -> None:
         while self._unsent and not self._is_paused and self._end is None:

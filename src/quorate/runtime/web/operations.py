@@ -80,20 +80,15 @@ async def add(visit: Visit) -> HttpResponse:
 
 
 async def snapshot(visit: Visit) -> HttpResponse:
-    """Has this node take a snapshot."""
-    status = await take_snapshot(visit)
-    return text_response(f"node {status.id} has a snapshot up to index {status.snapshot_index}")
-
-
-async def take_snapshot(visit: Visit) -> NodeStatus:
-    """Waits until a durable snapshot has everything that the node has applied now."""
+    """Has this node take a snapshot of everything that it has applied, and waits for that."""
     goal = visit.node.status().last_applied
     await visit.client.call("QUORATE.SNAPSHOT")
     for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
         await asyncio.sleep(_POLL_S)
         status = visit.node.status()
         if status.snapshot_index >= goal:
-            return status
+            index = status.snapshot_index
+            return text_response(f"node {status.id} has a snapshot up to index {index}")
         if status.snapshot_has_failed and status.snapshot_taking is None:
             text = "the node has no room on its disk for a snapshot: free some space"
             raise HttpError(HTTPStatus.INSUFFICIENT_STORAGE, text)

@@ -8,15 +8,20 @@ from importlib.resources import files
 from quorate.clerk.addresses import parse_address
 from quorate.runtime.access import Access
 from quorate.runtime.node_tls import NodeTls
-from quorate.runtime.web import keys, operations, views
+from quorate.runtime.web import backup, keys, operations, views
 from quorate.runtime.web.admission import (
     check_host,
     check_same_origin,
     check_transport,
     credentials_in,
 )
-from quorate.runtime.web.backup import Backups
-from quorate.runtime.web.messages import HttpError, HttpRequest, HttpResponse, text_response
+from quorate.runtime.web.messages import (
+    Download,
+    HttpError,
+    HttpRequest,
+    HttpResponse,
+    text_response,
+)
 from quorate.runtime.web.node_client import NodeClient
 from quorate.runtime.web.readiness import why_not_ready
 from quorate.runtime.web.visit import RunningNode, Visit
@@ -48,7 +53,7 @@ class Site:
         self._assets = _load_assets()
         self._calls: dict[str, _Handler] = {
             "/api/add": operations.add,
-            "/api/backup": Backups().download,
+            "/api/backup": backup.download,
             "/api/clients": views.clients,
             "/api/cluster": views.cluster,
             "/api/key": keys.show_key,
@@ -113,14 +118,17 @@ class Site:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, self._absence)
         name, password = credentials_in(request) or (None, None)
         access = Access(name, password, None if self._tls is None else self._tls.as_client())
-        with contextlib.closing(NodeClient(running.clients, request.addresses)) as client:
+        with contextlib.ExitStack() as stack:
+            client = NodeClient(running.clients, request.addresses)
+            stack.callback(client.close)
             if not running.node.gateway.is_stranger(client.id):  # no password is needed
                 check_host(request, self._own_names)
             if access.login:  # alone: after a refusal, other commands would run as `default`
                 await client.call(*access.login)
-            return await handler(
-                Visit(request, client, access, running.node, running.store, resources)
-            )
+            response = await handler(Visit(request, client, access, running.node, running.store))
+            if isinstance(response.body, Download):  # its pieces come through the client
+                resources.push(stack.pop_all())
+            return response
 
 
 def _check_method(request: HttpRequest, *methods: str) -> None:

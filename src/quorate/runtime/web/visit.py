@@ -1,6 +1,5 @@
 """What a call of the page works with."""
 
-import contextlib
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import TypeVar
@@ -36,7 +35,6 @@ class Visit:
         access: that login, and TLS for other nodes.
         node: only to be looked at, after a command of `client` has shown the permission.
         store: of the node, under the same condition.
-        resources: closed when the response is sent.
     """
 
     request: HttpRequest
@@ -44,7 +42,6 @@ class Visit:
     access: Access
     node: Node
     store: Store
-    resources: contextlib.ExitStack
 
     @property
     def user(self) -> bytes:

@@ -20,7 +20,7 @@ async function download() {
   const response = await call("backup");
   const name = /filename="(.*)"/.exec(response.headers.get("Content-Disposition"))[1];
   const archive = await response.blob().catch(() => {
-    throw new Error("The download broke off. If the backup is too large for this browser, use `curl`.");
+    throw new Error("The download broke off. If the backup is too large for this browser, use `quorate backup`.");
   });
   const href = URL.createObjectURL(archive);
   h("a", { href, download: name }).click();
@@ -30,7 +30,7 @@ async function download() {
 
 const backup = () => operate({
   heading: "Download a backup?",
-  text: "It has all keys and the hashes of all passwords, and is not encrypted. `quorate recover` makes a new cluster from it.",
+  text: "It has all keys and the hashes of all passwords, and is not encrypted. `quorate restore` makes a new cluster from it.",
   verb: "Download",
   run: download,
 });

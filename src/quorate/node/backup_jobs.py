@@ -1,0 +1,107 @@
+"""The work on files that a backup needs, and its results. The driver gives it to a thread.
+
+Jobs are done in order. A result carries the number of its backup, which may have ended meanwhile.
+"""
+
+import msgspec
+
+from quorate.storage.backup import Backup
+from quorate.storage.store import Store
+
+
+class OpenBackup(msgspec.Struct, frozen=True):
+    """Opens the newest snapshot for a backup. `BackupOpened` or `BackupFailed` follows."""
+
+    number: int
+
+
+class CheckBackup(msgspec.Struct, frozen=True):
+    """Checks the next part of that snapshot. `BackupChecked` or `BackupFailed` follows."""
+
+    number: int
+
+
+class ReadBackup(msgspec.Struct, frozen=True):
+    """Reads bytes of the backup. `BackupRead` or `BackupFailed` follows."""
+
+    number: int
+    offset: int
+    length: int
+
+
+class CloseBackup(msgspec.Struct, frozen=True):
+    """Closes the snapshot. `BackupClosed` or `BackupFailed` follows."""
+
+    number: int
+
+
+class BackupOpened(msgspec.Struct, frozen=True):
+    """The backup covers the log up to `index`, and has `size` bytes."""
+
+    number: int
+    index: int
+    size: int
+
+
+class BackupChecked(msgspec.Struct, frozen=True):
+    """Another `size` bytes are intact; 0 means that the whole snapshot is."""
+
+    number: int
+    size: int
+
+
+class BackupRead(msgspec.Struct, frozen=True):
+    """The bytes that were requested; fewer only at the end of the backup."""
+
+    number: int
+    data: bytes
+
+
+class BackupClosed(msgspec.Struct, frozen=True):
+    """The snapshot is closed."""
+
+    number: int
+
+
+class BackupFailed(msgspec.Struct, frozen=True):
+    """The snapshot cannot be read."""
+
+    number: int
+
+
+BackupJob = OpenBackup | CheckBackup | ReadBackup | CloseBackup
+BackupResult = BackupOpened | BackupChecked | BackupRead | BackupClosed | BackupFailed
+
+
+class BackupJobs:
+    """Does jobs on the files of a store, in any one thread."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._backup: Backup | None = None
+
+    def do(self, job: BackupJob, *, date_s: int) -> BackupResult:
+        """Does a job; `date_s` is the present date, in seconds since 1970.
+
+        Raises:
+            StorageError: the snapshot cannot be read. The result is `BackupFailed` then.
+        """
+        match job:
+            case OpenBackup():
+                self._backup = Backup(self._store, date_s=date_s)
+                return BackupOpened(job.number, self._backup.index, self._backup.size)
+            case CheckBackup():
+                assert self._backup is not None
+                return BackupChecked(job.number, self._backup.check_more())
+            case ReadBackup():
+                assert self._backup is not None
+                return BackupRead(job.number, self._backup.read_at(job.offset, job.length))
+            case CloseBackup():
+                self.close()
+                return BackupClosed(job.number)
+
+    def close(self) -> None:
+        """Closes the snapshot, if one is open."""
+        backup, self._backup = self._backup, None
+        if backup is not None:
+            backup.close()

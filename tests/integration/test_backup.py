@@ -1,0 +1,166 @@
+"""`quorate backup` of real clusters: under load, with TLS, and beside nodes of the first release."""
+
+import contextlib
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.cli.relay import relay
+from tests.cli.running import error_of, quorate
+from tests.integration.cluster import PATIENT_FOLLOWERS, Cluster, Connection
+from tests.integration.compatibility.released import NoHistoryError, released_program
+from tests.integration.eventually import HANG_S, eventually
+from tests.integration.machines import QUORATE, Machines
+from tests.storage.backups import state_in, values_in
+
+from quorate.clerk.addresses import parse_address
+from quorate.cli.backup_download import download_backup
+from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.runtime.access import ANONYMOUS
+from quorate.runtime.clerk import Clerk
+from quorate.runtime.local_cluster import LocalCluster
+from quorate.wire.resp_client import encode_command
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+ACCOUNTS = [f"account:{number}" for number in range(200)]
+OPENING_BALANCE = 1000
+BALLAST = random.Random(1).randbytes(20_000)
+LARGE = {f"large:{number}": BALLAST * 25 for number in range(16)}
+"""Twice as much as a download requests at a time."""
+
+
+def backup_from(servers, folder, timeout_s=HANG_S):
+    return download_backup(servers, ANONYMOUS, folder, timeout_s=timeout_s)
+
+
+class Teller:
+    """Moves amounts between accounts through one node, and counts its transfers in a key."""
+
+    def __init__(self, server):
+        self.key = f"transfers:{server}"
+        self.acknowledged = 0
+        self._server = server
+
+    def run(self, stop):
+        rng = random.Random(self._server)
+        with Connection(parse_address(self._server)) as client:
+            while not stop.is_set():
+                (source, sink), amount = rng.sample(ACCOUNTS, 2), rng.randrange(100)
+                transfer = [("DECRBY", source, amount), ("INCRBY", sink, amount)]
+                commands = [("MULTI",), *transfer, ("INCR", self.key), ("EXEC",)]
+                client.send(b"".join(encode_command(*words) for words in commands))
+                if isinstance(reply := client.replies(len(commands))[-1], list):
+                    self.acknowledged = reply[-1]
+
+    def wait_for_transfers(self):
+        goal = self.acknowledged + 20
+        eventually(lambda: self.acknowledged >= goal, "transfers go on")
+
+
+@contextlib.contextmanager
+def transfers(servers):
+    tellers, stop = [Teller(server) for server in servers], threading.Event()
+    with ThreadPoolExecutor(len(tellers)) as threads:
+        running = [threads.submit(teller.run, stop) for teller in tellers]
+        try:
+            yield tellers
+        finally:
+            stop.set()
+        for each in running:
+            each.result()
+
+
+def test_every_node_gives_a_constant_sum_and_every_earlier_write(tmp_path):
+    options = (*PATIENT_FOLLOWERS, "--max-raft-state=256KiB")
+    with Machines(tmp_path / "machines", serve_options=options) as machines:
+        voters = machines.found(3)
+        assert state_in(backup_from(machines.servers, tmp_path).path.read_bytes()).last_applied
+        learner = machines.new(4)
+        learner.start(f"--join={voters[0].client}")
+        machines.wait_until_up(learner)
+        machines.member("add", learner.client, "--learner")
+        machines.wait_until_following(learner)
+        with Clerk(machines.servers) as clerk:
+            for account in ACCOUNTS:  # the ballast spreads the accounts over a long snapshot
+                clerk.put(account, str(OPENING_BALANCE), timeout=HANG_S)
+                clerk.put(f"ballast:{account}", BALLAST, timeout=HANG_S)
+        with transfers([voter.client for voter in voters]) as tellers:
+            for server in machines.servers:
+                for teller in tellers:
+                    teller.wait_for_transfers()
+                before = {teller.key: teller.acknowledged for teller in tellers}
+                backup = backup_from([server], tmp_path).path.read_bytes()
+                balances = list(map(int, values_in(backup, *ACCOUNTS)))
+                assert sum(balances) == OPENING_BALANCE * len(ACCOUNTS)
+                assert set(balances) != {OPENING_BALANCE}
+                for key, count in zip(before, values_in(backup, *before), strict=True):
+                    assert int(count) >= before[key]
+
+
+def test_followers_first_then_a_node_dies_then_the_majority(tmp_path):
+    with Cluster(tmp_path / "cluster", serve_options=PATIENT_FOLLOWERS) as cluster:
+        cluster.start()
+        with Clerk(cluster.servers) as clerk:
+            for key, value in LARGE.items():
+                clerk.put(key, value, timeout=HANG_S)
+        leader, (dying, other) = cluster.leader(), cluster.followers()
+        server_of = dict(zip(cluster.nodes, cluster.servers, strict=True))
+        cluster.wait_until_caught_up()
+
+        def kill(data):
+            cluster.kill(dying)
+            return data
+
+        with relay(cluster.address(dying), after_bytes=100_000, then=kill) as address:
+            saved = backup_from([server_of[leader], address, server_of[other]], tmp_path)
+        assert dying not in cluster.local.running
+        assert saved.server == server_of[other]
+        assert values_in(saved.path.read_bytes(), *LARGE) == list(LARGE.values())
+
+        cluster.kill(other)
+        with pytest.raises(CommandFailure, match="no node has given a backup") as raised:
+            backup_from(cluster.servers, tmp_path / "none.tar", timeout_s=1)
+        assert raised.value.status == ExitStatus.UNAVAILABLE
+        assert {each.name for each in tmp_path.iterdir()} == {"cluster", saved.path.name}
+
+
+def test_tls_and_password(tmp_path):
+    local = LocalCluster.create(tmp_path / "cluster", nodes=1, secure=True)
+    with contextlib.ExitStack() as stack:
+        stack.callback(local.stop)
+        local.start()
+        access = local.access
+        with Clerk(local.servers, password=access.password, tls=access.tls) as clerk:
+            for key, value in LARGE.items():
+                clerk.put(key, value, timeout=HANG_S)
+        command = ("backup", tmp_path / "b.tar", "--servers", local.servers[0])
+        assert "give --tls-dir" in error_of(quorate(*command))
+        command += ("--tls-dir", local.tls_dir)
+        assert "give --password-file" in error_of(quorate(*command))
+        assert quorate(*command, env={"QUORATE_PASSWORD": access.password.decode()}).returncode == 0
+    assert values_in((tmp_path / "b.tar").read_bytes(), *LARGE) == list(LARGE.values())
+
+
+def test_one_upgraded_follower_of_the_first_release_is_enough(tmp_path):
+    try:
+        released = released_program(tmp_path / "released")
+    except NoHistoryError as error:
+        pytest.skip(str(error))
+    with Machines(tmp_path / "machines", released, PATIENT_FOLLOWERS) as machines:
+        nodes = machines.found(3)
+        with pytest.raises(CommandFailure, match="give an upgraded node"):
+            backup_from(machines.servers, tmp_path, timeout_s=86_400)
+        leader = machines.leader(nodes)
+        upgraded = [machine for machine in nodes if machine is not leader][-1]
+        upgraded.stop()
+        with Clerk(machines.servers) as clerk:
+            clerk.put("k", "while it was away", timeout=HANG_S)
+        upgraded.program = QUORATE
+        upgraded.start()
+        machines.wait_until_up(upgraded)
+        saved = backup_from(machines.servers, tmp_path)
+    assert saved.server == upgraded.client
+    assert state_in(saved.path.read_bytes()).level == 1
+    assert values_in(saved.path.read_bytes(), "k") == [b"while it was away"]
