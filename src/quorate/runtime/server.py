@@ -25,6 +25,7 @@ from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError
+from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.connection_log import ConnectionLog
@@ -287,6 +288,7 @@ async def _run(
         peers=links,
         log=log_writer,
         snapshots=snapshot_worker,
+        backups=BackupWorker(store, loop),
         save_users=store.remember_users,
         tls=tls,
     )
