@@ -1,4 +1,4 @@
-"""`quorate backup` of real clusters: under load, with TLS, and beside nodes of the first release."""
+"""`quorate backup` of real clusters: under load, with TLS, and beside the first release."""
 
 import contextlib
 import random

@@ -1,7 +1,6 @@
 """The HTTP port of a node with TLS, certificates of clients, and users."""
 
 import asyncio
-
 import re
 
 import pytest

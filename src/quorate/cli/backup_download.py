@@ -165,6 +165,8 @@ def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
     reasons = "; ".join(map(str, failures.values()))
     is_refused = any(error.trouble is _Trouble.REFUSED for error in failures.values())
     status = ExitStatus.FAILED if is_refused else ExitStatus.UNAVAILABLE
+    if all(error.trouble is _Trouble.SILENT for error in failures.values()):
+        reasons += ". Start a node, or correct --servers"
     return CommandFailure(f"no node has given a backup{when}: {reasons}", status)
 
 

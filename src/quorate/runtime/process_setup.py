@@ -37,7 +37,7 @@ MAX_TLS_HANDSHAKES = 1024
 MAX_HTTP_CONNECTIONS = 64
 """Open connections to the HTTP port. As many more may be in their TLS handshake."""
 FILES_PER_HTTP_CONNECTION = 3
-"""Its socket, that of a pending handshake, and a backup's snapshot or a node that is added."""
+"""Its socket, that of a pending handshake, and one to a node that is added."""
 
 _ALLOCATOR_OPTIONS = {
     -1: 256 * 1024 * 1024,  # M_TRIM_THRESHOLD: how much free memory at the end is kept
