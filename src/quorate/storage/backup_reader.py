@@ -5,7 +5,6 @@ files beside it.
 """
 
 import tarfile
-from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from quorate.codec.errors import DecodeError
@@ -112,7 +111,7 @@ def _parts(file: Readable, location: str) -> dict[str, Readable]:
             for number, member in enumerate(tar):
                 if number == MAX_FILES or member.size < 0:
                     raise _no_backup(location)
-                name = PurePosixPath(member.name).name
+                name = member.name.rpartition("/")[2]
                 if member.isreg() and _is_of_node(name):
                     _check_member(member, location, is_repeated=name in parts)
                     parts[name] = ReadablePart(file, start=member.offset_data, size=member.size)
