@@ -37,7 +37,11 @@ nav:
       - TLS: tls.md
       - Users and permissions: users.md
       - Members and failures: membership.md
+      - Upgrades: upgrade.md
+      - Backup and restore: backup.md
       - Disaster recovery: disaster.md
+      - Moving in: import.md
+      - Moving out: export.md
   - Reference:
       - Commands: cli.md
       - Python client: clerk.md

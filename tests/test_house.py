@@ -22,7 +22,13 @@ from quorate.codec.log import WriteRecord, encode_record
 from quorate.kv.level1 import Put
 from quorate.node.commands import COMMANDS
 from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
-from quorate.node.status import LinkStatus, MemberStatus, NodeStatus, SnapshotProgress
+from quorate.node.status import (
+    ArchiveStatus,
+    LinkStatus,
+    MemberStatus,
+    NodeStatus,
+    SnapshotProgress,
+)
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 
@@ -157,7 +163,7 @@ def test_error_codes_have_their_exceptions():
 
 def test_status_fields_are_documented():
     text = (DOCS / "protocol.md").read_text()
-    for struct in (NodeStatus, MemberStatus, LinkStatus, SnapshotProgress):
+    for struct in (NodeStatus, MemberStatus, LinkStatus, SnapshotProgress, ArchiveStatus):
         for field in struct.__struct_fields__:
             assert f"`{field}`" in text, field
 

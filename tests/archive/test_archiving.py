@@ -26,7 +26,7 @@ def write(cluster, count=40):
     with Clerk(cluster.servers) as clerk:
         for number in range(count):
             clerk.put(f"key-{number % 7}", str(number) * 1000)
-            clerk.incr("count")
+            clerk.append("count", ".")
     with cluster.connect(cluster.leader()) as connection:
         connection.call("GET", "count")
         index, digest = connection.call("DEBUG", "STATE")

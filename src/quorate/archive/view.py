@@ -40,6 +40,10 @@ class Bookmark(NamedTuple):
     snapshot: ArchivedSnapshot | None
     piece: Piece | None
 
+    def with_written(self, piece: Piece) -> "Bookmark":
+        """Takes in a piece of this node, so that the loss of a new archive is noticed too."""
+        return self._replace(piece=self.piece or piece)
+
 
 def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> Listing:
     """Lists what is new since a bookmark; all that a node needs if objects have disappeared.

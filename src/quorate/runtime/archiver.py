@@ -228,6 +228,7 @@ class Archiver:
             contents = PieceContents(entries, self._clock.offset_ms)
             piece = await in_background(partial(self._archive.add_piece, contents, self._writer))
             self._view.add_piece(piece)
+            self._bookmark = self._bookmark and self._bookmark.with_written(piece)
             self._replica.hold_log(after=self._logged_index)
 
     def _is_snapshot_due(self) -> bool:
