@@ -4,7 +4,12 @@ A large collection comes in several records with one key, which follow each othe
 has to hold all of it.
 """
 
+from collections.abc import Callable, Iterable, Iterator
+from typing import Protocol, TypeVar
+
 import msgspec
+
+MemberT = TypeVar("MemberT")
 
 PART_MEMBERS = 1_000
 PART_BYTES = 256 * 1024
@@ -13,6 +18,14 @@ PART_BYTES = 256 * 1024
 
 class SourceError(Exception):
     """A source cannot be read; the text says where, why, and what to do."""
+
+
+class Stream(Protocol):
+    """What a source is read from: a file, a pipe or a socket."""
+
+    def read(self, size: int, /) -> bytes:
+        """Up to `size` bytes; none only at the end."""
+        ...
 
 
 class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -90,3 +103,72 @@ Record = (
     | LibraryRecord
     | ScriptRecord
 )
+
+Field = tuple[bytes, bytes, int | None]
+"""A field of a hash, its value, and its deadline in milliseconds since 1970."""
+
+
+def list_records(head: KeyRecord, elements: Iterable[bytes]) -> Iterator[ListRecord]:
+    """Cuts a list into records; an empty one has none. `head` describes the first."""
+    for part, is_first in _parts(head, elements, len):
+        yield ListRecord(
+            database=head.database,
+            key=head.key,
+            deadline_ms=head.deadline_ms,
+            is_first=is_first,
+            elements=part,
+        )
+
+
+def set_records(head: KeyRecord, members: Iterable[bytes]) -> Iterator[SetRecord]:
+    """Cuts a set into records; an empty one has none. `head` describes the first."""
+    for part, is_first in _parts(head, members, len):
+        yield SetRecord(
+            database=head.database,
+            key=head.key,
+            deadline_ms=head.deadline_ms,
+            is_first=is_first,
+            members=part,
+        )
+
+
+def sorted_set_records(
+    head: KeyRecord, members: Iterable[tuple[bytes, float]]
+) -> Iterator[SortedSetRecord]:
+    """Cuts a sorted set into records; an empty one has none. `head` describes the first."""
+    for part, is_first in _parts(head, members, lambda member: len(member[0])):
+        yield SortedSetRecord(
+            database=head.database,
+            key=head.key,
+            deadline_ms=head.deadline_ms,
+            is_first=is_first,
+            members=part,
+        )
+
+
+def hash_records(head: KeyRecord, fields: Iterable[Field]) -> Iterator[HashRecord]:
+    """Cuts a hash into records; an empty one has none. `head` describes the first."""
+    for part, is_first in _parts(head, fields, lambda field: len(field[0]) + len(field[1])):
+        yield HashRecord(
+            database=head.database,
+            key=head.key,
+            deadline_ms=head.deadline_ms,
+            is_first=is_first,
+            fields=[(field, value) for field, value, _ in part],
+            field_deadlines_ms={field: at_ms for field, _, at_ms in part if at_ms is not None},
+        )
+
+
+def _parts(
+    head: KeyRecord, members: Iterable[MemberT], size_of: Callable[[MemberT], int]
+) -> Iterator[tuple[list[MemberT], bool]]:
+    part: list[MemberT] = []
+    size, is_first = 0, head.is_first
+    for member in members:
+        part.append(member)
+        size += size_of(member)
+        if len(part) == PART_MEMBERS or size >= PART_BYTES:
+            yield part, is_first
+            part, size, is_first = [], 0, False
+    if part:
+        yield part, is_first

@@ -1,0 +1,215 @@
+"""The outline of RDB: a header, items that each begin with one byte, and a checksum.
+
+That byte is the type of a key, or an *opcode*. Their meanings never change, so a version that is
+newer than this code is read as long as it uses no new ones.
+"""
+
+import io
+import re
+from collections.abc import Generator, Iterator
+from typing import Final
+
+from quorate.transfer.rdb.scanner import Scanner
+from quorate.transfer.rdb.skipping import skip_key_metadata, skip_module
+from quorate.transfer.rdb.templates import Templates
+from quorate.transfer.rdb.values import VALKEY_TYPES, ReadValue, redis_types
+from quorate.transfer.records import (
+    KeyRecord,
+    LibraryRecord,
+    Record,
+    ScriptRecord,
+    SourceError,
+    Stream,
+)
+
+MAX_AUXILIARY_FIELDS = 256
+MAX_AUXILIARY_BYTES = 4096
+"""Further and longer auxiliary fields are not offered."""
+
+_HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
+_HEADER_BYTES = 9
+_DUMP_FOOTER_BYTES = 10
+_FIRST_WITH_CHECKSUM = 5
+_FIRST_OF_VALKEY = 80
+_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 15, 81
+
+
+class _Opcode:
+    HASH_TEMPLATE: Final = 242
+    KEY_METADATA: Final = 243  # to Valkey: slots that are being moved to the server
+    SLOT_INFO: Final = 244
+    LIBRARY: Final = 245
+    MODULE_DATA: Final = 247
+    IDLE_TIME: Final = 248
+    FREQUENCY: Final = 249
+    AUXILIARY: Final = 250
+    DATABASE_SIZE: Final = 251
+    DEADLINE_MS: Final = 252
+    DEADLINE_S: Final = 253
+    DATABASE: Final = 254
+    END: Final = 255
+
+
+def read_records(
+    stream: Stream, auxiliary: dict[bytes, bytes] | None = None
+) -> Generator[Record, None, None]:
+    """Yields all that RDB data holds, expired keys too, and reads no byte beyond its end.
+
+    The checksum comes last: only then is it known that the records were right.
+
+    Args:
+        stream: is read in small steps, so it should have a buffer. Its errors pass through.
+        auxiliary: gets the auxiliary fields, such as `repl-stream-db`, as they are read. Servers
+            write them before the first key.
+
+    Raises:
+        SourceError: the data is no RDB, is damaged, ends too early, or has an unknown type.
+    """
+    scanner = Scanner(stream)
+    header = _HEADER.fullmatch(scanner.take(_HEADER_BYTES))
+    if header is None:
+        raise SourceError(
+            "the data is no RDB, which has REDIS or VALKEY and a version at byte 0: give a file "
+            "that the server has saved, such as dump.rdb"
+        )
+    version = int(header[1] or header[2])
+    yield from _Items(scanner, version).records({} if auxiliary is None else auxiliary)
+    if version >= _FIRST_WITH_CHECKSUM:
+        _check_sum(scanner)
+
+
+def read_dump(
+    payload: bytes, *, database: int, key: bytes, deadline_ms: int | None = None
+) -> Generator[Record, None, None]:
+    """Yields the records of a key from the payload of `DUMP` or `RESTORE`.
+
+    Raises:
+        SourceError: the payload is damaged, or has an unknown type.
+    """
+    scanner, items = _open_dump(payload)
+    yield from items.dumped(KeyRecord(database=database, key=key, deadline_ms=deadline_ms))
+    _check_dump_end(scanner, payload)
+
+
+def read_function_dump(payload: bytes) -> list[LibraryRecord]:
+    """Returns the libraries in the payload of `FUNCTION DUMP` or `FUNCTION RESTORE`.
+
+    Raises:
+        SourceError: the payload is damaged.
+    """
+    scanner, _ = _open_dump(payload)
+    libraries = []
+    while scanner.offset < len(payload) - _DUMP_FOOTER_BYTES:
+        if scanner.byte() != _Opcode.LIBRARY:
+            raise scanner.damaged("it holds something else than libraries")
+        libraries.append(LibraryRecord(scanner.string()))
+    _check_dump_end(scanner, payload)
+    return libraries
+
+
+def _open_dump(payload: bytes) -> tuple[Scanner, "_Items"]:
+    """Checks the footer, which has the version and the checksum, and returns to the beginning."""
+    whole = Scanner(io.BytesIO(payload))
+    whole.skip(max(0, len(payload) - _DUMP_FOOTER_BYTES))
+    version = whole.integer(2)
+    _check_sum(whole)
+    scanner = Scanner(io.BytesIO(payload))
+    return scanner, _Items(scanner, version)
+
+
+def _check_dump_end(scanner: Scanner, payload: bytes) -> None:
+    if scanner.offset != len(payload) - _DUMP_FOOTER_BYTES:
+        raise scanner.damaged("the value does not end where the payload does")
+
+
+def _check_sum(scanner: Scanner) -> None:
+    computed = scanner.checksum()
+    # A server with `rdbchecksum no` writes zero.
+    if int.from_bytes(scanner.take(8), "little") not in (computed, 0):
+        raise scanner.damaged("the checksum is wrong")
+
+
+class _Items:
+    """Reads the items of one source."""
+
+    def __init__(self, scanner: Scanner, version: int) -> None:
+        self._scanner = scanner
+        self._version = version
+        self._is_valkey = version >= _FIRST_OF_VALKEY
+        self._templates = Templates()
+        self._types = VALKEY_TYPES if self._is_valkey else redis_types(self._templates)
+
+    def records(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
+        """Yields the records up to the opcode that ends a file."""
+        scanner = self._scanner
+        database, deadline_ms = 0, None
+        while (code := scanner.byte()) != _Opcode.END:
+            if code in self._types:
+                head = KeyRecord(database=database, key=scanner.string(), deadline_ms=deadline_ms)
+                yield from self._types[code](scanner, head)
+                deadline_ms = None
+            elif code == _Opcode.DEADLINE_MS:
+                deadline_ms = scanner.integer(8)
+            elif code == _Opcode.DEADLINE_S:
+                deadline_ms = scanner.integer(4) * 1000
+            elif code == _Opcode.DATABASE:
+                database = scanner.length()
+            elif code == _Opcode.LIBRARY:
+                yield LibraryRecord(scanner.string())
+            elif code == _Opcode.AUXILIARY:
+                yield from self._auxiliary_field(auxiliary)
+            else:
+                self._read_other(code)
+
+    def dumped(self, head: KeyRecord) -> Iterator[Record]:
+        """Yields the records of one value that has no key before it."""
+        code = self._scanner.byte()
+        if code == _Opcode.KEY_METADATA and not self._is_valkey:
+            skip_key_metadata(self._scanner)
+            code = self._scanner.byte()
+        read: ReadValue | None = self._types.get(code)
+        if read is None:
+            raise self._unknown(code)
+        yield from read(self._scanner, head)
+
+    def _auxiliary_field(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
+        name, value = self._scanner.string(), self._scanner.string()
+        if name == b"lua":  # before Redis 7.0, in the data for a replica
+            yield ScriptRecord(value)
+        elif len(auxiliary) < MAX_AUXILIARY_FIELDS and len(name + value) <= MAX_AUXILIARY_BYTES:
+            auxiliary[name] = value
+
+    def _read_other(self, code: int) -> None:
+        """Reads an item that gives no record."""
+        scanner = self._scanner
+        match code:
+            case _Opcode.IDLE_TIME:
+                scanner.length()
+            case _Opcode.FREQUENCY:
+                scanner.byte()
+            case _Opcode.DATABASE_SIZE:
+                scanner.skip_lengths(2)
+            case _Opcode.SLOT_INFO:
+                scanner.skip_lengths(3)
+            case _Opcode.MODULE_DATA:
+                skip_module(scanner)
+            case _Opcode.KEY_METADATA if self._is_valkey:
+                raise SourceError(
+                    f"byte {scanner.offset - 1} of the RDB data says that slots were being moved "
+                    "to the server, so some keys may be outdated: wait until that has ended, and "
+                    "take the data again"
+                )
+            case _Opcode.KEY_METADATA:
+                skip_key_metadata(scanner)
+            case _Opcode.HASH_TEMPLATE if not self._is_valkey:
+                self._templates.read_template(scanner)
+            case _:
+                raise self._unknown(code)
+
+    def _unknown(self, code: int) -> SourceError:
+        if self._version <= (_LATEST_OF_VALKEY if self._is_valkey else _LATEST_OF_REDIS):
+            return self._scanner.damaged(f"the type {code} is unknown")
+        return SourceError(
+            f"the RDB data has the unknown type {code} at byte {self._scanner.offset - 1}, and its "
+            f"version {self._version} is newer than this release of Quorate: install a later one"
+        )

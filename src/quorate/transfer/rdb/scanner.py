@@ -1,0 +1,153 @@
+"""The numbers and strings of RDB, and its checksum.
+
+No byte is read before it is needed, and no length is trusted: memory is taken as data arrives.
+"""
+
+import struct
+from collections.abc import Iterator
+
+import anycrc
+import lzf
+
+from quorate.transfer.records import SourceError, Stream
+
+MAX_STRING_BYTES = 512 * 1024 * 1024
+"""The longest string that Redis takes by default."""
+
+_CHUNK_BYTES = 64 * 1024
+_MAX_LZF_RATIO = 88
+"""Three bytes of LZF stand for at most 264."""
+
+_LENGTH_32, _LENGTH_64 = 0x80, 0x81
+_INTEGER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
+_COMPRESSED = 0xC3
+
+_crc64 = anycrc.Model("CRC64-REDIS").calc
+_double = struct.Struct("<d").unpack
+
+
+class Scanner:
+    """Reads from the front. Its methods raise `SourceError`."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._read = stream.read
+        self._checksum = 0
+        self._summed_bytes = 0
+        self._unsummed = bytearray()  # a call of the library for each number would be slow
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+        return self._summed_bytes + len(self._unsummed)
+
+    def damaged(self, reason: str) -> SourceError:
+        """Returns the error for something wrong in the bytes that were read last."""
+        return SourceError(
+            f"the RDB data is damaged before byte {self.offset}: {reason}; copy it again, or "
+            "have the server save it again"
+        )
+
+    def checksum(self) -> int:
+        """Returns the CRC-64 of all that was read."""
+        self._checksum = _crc64(self._unsummed, self._checksum)
+        self._summed_bytes += len(self._unsummed)
+        self._unsummed.clear()
+        return self._checksum
+
+    def take(self, size: int) -> bytes:
+        """Reads exactly this many bytes."""
+        if not 0 < size <= _CHUNK_BYTES:
+            self._check_size(size)
+            return b"".join(self._chunks(size))
+        data = self._read(size)
+        self._unsummed += data
+        if len(self._unsummed) >= _CHUNK_BYTES:
+            self.checksum()
+        return data if len(data) == size else data + self._rest(size - len(data))
+
+    def _rest(self, size: int) -> bytes:
+        rest = bytearray()
+        while len(rest) < size:
+            data = self._read(size - len(rest))
+            if not data:
+                raise SourceError(
+                    f"the RDB data ends too early, at byte {self.offset}: copy all of it again"
+                )
+            self._unsummed += data
+            rest += data
+        return bytes(rest)
+
+    def _chunks(self, size: int) -> Iterator[bytes]:
+        for start in range(0, size, _CHUNK_BYTES):
+            yield self.take(min(_CHUNK_BYTES, size - start))
+
+    def _check_size(self, size: int) -> None:
+        if size > MAX_STRING_BYTES:
+            raise self.damaged(f"a string has {size} bytes, and the limit is {MAX_STRING_BYTES}")
+
+    def skip(self, size: int) -> None:
+        for _ in self._chunks(size):
+            pass
+
+    def byte(self) -> int:
+        return self.take(1)[0]
+
+    def integer(self, size: int) -> int:
+        """Reads a signed number of this many bytes, the lowest first."""
+        return int.from_bytes(self.take(size), "little", signed=True)
+
+    def double(self) -> float:
+        number: float = _double(self.take(8))[0]
+        return number
+
+    def length(self) -> int:
+        """Reads a length or another unsigned number; its first byte tells its size."""
+        return self._length(self.byte())
+
+    def _length(self, first: int) -> int:
+        if first < 0x40:
+            return first
+        if first < 0x80:
+            return (first & 0x3F) << 8 | self.byte()
+        if first in (_LENGTH_32, _LENGTH_64):
+            return int.from_bytes(self.take(4 if first == _LENGTH_32 else 8))
+        raise self.damaged(f"no length begins with the byte {first}")
+
+    def skip_lengths(self, count: int) -> None:
+        for _ in range(count):
+            self.length()
+
+    def string(self) -> bytes:
+        """Reads a string, which may be stored as a number or compressed."""
+        first = self.take(1)[0]
+        if first < 0x40:  # by far the most frequent
+            return self.take(first)
+        if first in _INTEGER_BYTES:
+            return b"%d" % self.integer(_INTEGER_BYTES[first])
+        if first == _COMPRESSED:
+            return self._decompress()
+        return self.take(self._length(first))
+
+    def skip_string(self) -> None:
+        """Passes over a string of any length."""
+        first = self.byte()
+        if first == _COMPRESSED:
+            size = self.length()
+            self.length()
+        else:
+            size = _INTEGER_BYTES.get(first) or self._length(first)
+        self.skip(size)
+
+    def _decompress(self) -> bytes:
+        compressed_size, size = self.length(), self.length()
+        self._check_size(size)
+        if not 0 < size <= compressed_size * _MAX_LZF_RATIO:
+            raise self.damaged(f"{compressed_size} compressed bytes cannot stand for {size}")
+        compressed = self.take(compressed_size)
+        try:
+            data: bytes | None = lzf.decompress(compressed, size)
+        except ValueError:
+            data = None
+        if data is None or len(data) != size:
+            raise self.damaged("a compressed string cannot be unpacked")
+        return data
