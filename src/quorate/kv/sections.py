@@ -114,7 +114,8 @@ def _parts(walk: DatabaseWalk) -> Iterator[tuple[object, int]]:
                     yield (key, part, deadline_ms), size + part_bytes
 
 
-def _kind_of(part: object) -> type[Collection]:
+def kind_of(part: object) -> type[Collection]:
+    """Returns the kind of the collection whose first part this is."""
     tag = part[0] if isinstance(part, list) and part else None
     return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
 
@@ -137,7 +138,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             database.set(key, value, deadline_ms or None)
             continue
         try:
-            database.restore_part(key, _kind_of(value), value, deadline_ms or None)
+            database.restore_part(key, kind_of(value), value, deadline_ms or None)
         except (ValueError, OverflowError) as error:
             raise MalformedError(f"not a part of a collection: {error}") from error
     if contents.max_memory:
