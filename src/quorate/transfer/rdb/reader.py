@@ -12,7 +12,7 @@ from typing import Final
 from quorate.transfer.rdb.scanner import Scanner
 from quorate.transfer.rdb.skipping import skip_key_metadata, skip_module
 from quorate.transfer.rdb.templates import Templates
-from quorate.transfer.rdb.values import VALKEY_TYPES, ReadValue, redis_types
+from quorate.transfer.rdb.values import VALKEY_TYPES, redis_types
 from quorate.transfer.records import (
     KeyRecord,
     LibraryRecord,
@@ -31,6 +31,8 @@ _HEADER_BYTES = 9
 _DUMP_FOOTER_BYTES = 10
 _FIRST_WITH_CHECKSUM = 5
 _FIRST_OF_VALKEY = 80
+_ABANDONED = {6: "4.0", 246: "7.0"}
+"""Types that only release candidates of Redis wrote; Redis itself refuses them."""
 _LATEST_OF_REDIS, _LATEST_OF_VALKEY = 15, 81
 
 
@@ -167,7 +169,7 @@ class _Items:
         if code == _Opcode.KEY_METADATA and not self._is_valkey:
             skip_key_metadata(self._scanner)
             code = self._scanner.byte()
-        read: ReadValue | None = self._types.get(code)
+        read = self._types.get(code)
         if read is None:
             raise self._unknown(code)
         yield from read(self._scanner, head)
@@ -207,6 +209,12 @@ class _Items:
                 raise self._unknown(code)
 
     def _unknown(self, code: int) -> SourceError:
+        if code in _ABANDONED:
+            return SourceError(
+                f"the RDB data has the type {code} at byte {self._scanner.offset - 1}: it is "
+                f"damaged, or from a release candidate of Redis {_ABANDONED[code]}; remove the "
+                "functions and the keys of modules there, and save it again"
+            )
         if self._version <= (_LATEST_OF_VALKEY if self._is_valkey else _LATEST_OF_REDIS):
             return self._scanner.damaged(f"the type {code} is unknown")
         return SourceError(

@@ -1,0 +1,206 @@
+"""Reads JSON Lines as records.
+
+A file that `quorate export` wrote has a first and a last line of its own, and one that has only the
+first was cut off. Other files need neither.
+"""
+
+from collections.abc import Generator, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from quorate.transfer.json_lines import values
+from quorate.transfer.json_lines.text import numbered_lines
+from quorate.transfer.json_lines.values import LineError, shown, wrong
+from quorate.transfer.json_lines.writer import VERSION
+from quorate.transfer.records import (
+    Field,
+    KeyRecord,
+    LibraryRecord,
+    Record,
+    ScriptRecord,
+    SourceError,
+    Stream,
+    StringRecord,
+    hash_records,
+    list_records,
+    set_records,
+    sorted_set_records,
+)
+
+_OF_CODE = ("type", "value")
+_OF_KEYS = ("db", "key", *_OF_CODE, "expires_at_ms")
+_OF_COLLECTIONS = (*_OF_KEYS, "part", "more")
+_FIELDS = {
+    "string": _OF_KEYS,
+    "list": _OF_COLLECTIONS,
+    "set": _OF_COLLECTIONS,
+    "zset": _OF_COLLECTIONS,
+    "hash": (*_OF_COLLECTIONS, "fields_expire_at_ms"),
+    "library": _OF_CODE,
+    "script": _OF_CODE,
+}
+
+_Line = dict[str, Any]
+
+
+def read_records(stream: Stream) -> Generator[Record, None, None]:
+    """Yields all that the lines hold, expired keys too. Errors of the stream pass through.
+
+    Raises:
+        SourceError: a line is wrong, or the file is empty or was cut off.
+    """
+    file = _File()
+    number = 0
+    for number, text in numbered_lines(stream):
+        try:
+            yield from file.read(number, values.decode_line(text))
+        except LineError as error:
+            raise SourceError(f"line {number}: {error}") from error
+    if not number:
+        raise SourceError("there is no line to read: check the file, or the program that writes it")
+    try:
+        file.check_whole()
+    except LineError as error:
+        raise SourceError(f"the file ends after line {number}, but {error}") from error
+
+
+class _Continued(NamedTuple):
+    """A line with `"more": true`, and whether its key has had no record yet."""
+
+    number: int
+    identity: tuple[int, bytes, str, int | None]
+    part: int
+    is_empty: bool
+
+
+class _File:
+    """What the lines so far demand of the next one. Methods raise `LineError`."""
+
+    def __init__(self) -> None:
+        self._begin_line: int | None = None
+        self._continued: _Continued | None = None
+
+    def read(self, number: int, line: _Line) -> Iterable[Record]:
+        if line.get("export") is not None:
+            self._read_mark(number, line)
+            return ()
+        kind = _type_of(line)
+        if kind in ("library", "script"):
+            self._check_not_continued()
+            code = values.string(line.get("value"), ".value")
+            return [LibraryRecord(code) if kind == "library" else ScriptRecord(code)]
+        database = _number(line, "db", 0)
+        key = values.string(line.get("key"), ".key")
+        deadline_ms = values.deadline_ms(line.get("expires_at_ms"), ".expires_at_ms")
+        if kind == "string":
+            self._check_not_continued()
+            value = _string_value(line)
+            return [StringRecord(database=database, key=key, deadline_ms=deadline_ms, value=value)]
+        identity, part = (database, key, kind, deadline_ms), _number(line, "part", 1)
+        is_first = self._check_part(identity, part)
+        head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms, is_first=is_first)
+        records = list(_collection(head, kind, line))
+        is_empty = is_first and not records
+        self._continued = _Continued(number, identity, part, is_empty) if _has_more(line) else None
+        return records
+
+    def check_whole(self) -> None:
+        if self._begin_line is not None:
+            raise LineError(
+                f'the export that begins in line {self._begin_line} lacks its {{"export":"end"}}, '
+                f"so it was cut off: copy or export it again; if a part is all you want, remove "
+                f"line {self._begin_line}"
+            )
+        self._check_not_continued()
+
+    def _read_mark(self, number: int, line: _Line) -> None:
+        if line["export"] == "end":
+            self._check_not_continued()
+            self._begin_line = None
+        elif line["export"] == "begin":
+            self.check_whole()
+            if (version := _number(line, "version", VERSION)) > VERSION:
+                raise LineError(f".version is {version}: install a later release of Quorate")
+            self._begin_line = number
+        else:
+            raise wrong(".export", line["export"], '"begin" or "end"')
+
+    def _check_not_continued(self) -> None:
+        if self._continued is not None:
+            raise LineError(
+                f'line {self._continued.number} has "more":true, and part '
+                f"{self._continued.part + 1} with the same db, key, type and expires_at_ms does "
+                "not follow it: keep all lines of a key together and in order"
+            )
+
+    def _check_part(self, identity: tuple[int, bytes, str, int | None], part: int) -> bool:
+        """Checks that a line of a collection is in its place; returns whether the key is new."""
+        before = self._continued
+        if before is not None and (before.identity, before.part + 1) == (identity, part):
+            return before.is_empty
+        self._check_not_continued()
+        if part != 1:
+            raise LineError(
+                f'.part is {part}, and the part before it with "more":true is missing: keep all '
+                "lines of a key together and in order, from part 1 on"
+            )
+        return True
+
+
+def _type_of(line: _Line) -> str:
+    """Returns the type of a line, and checks that it has no field of another."""
+    kind = "string" if line.get("type") is None else line["type"]
+    if not isinstance(kind, str) or kind not in _FIELDS:
+        raise wrong(".type", kind, f"one of {', '.join(_FIELDS)}")
+    known = _FIELDS[kind]
+    for name, value in line.items():
+        if name not in known and value is not None:
+            raise LineError(
+                f"the type {kind} has no field {shown(name)}: its fields are {', '.join(known)}"
+            )
+    return kind
+
+
+def _number(line: _Line, name: str, default: int) -> int:
+    value = line.get(name)
+    if value is None:
+        return default
+    return values.whole_number(value, f".{name}", "a whole number without quotes")
+
+
+def _has_more(line: _Line) -> bool:
+    more = line.get("more")
+    if not isinstance(more, bool | None):
+        raise wrong(".more", more, "true or false")
+    return bool(more)
+
+
+def _string_value(line: _Line) -> bytes:
+    value = line.get("value")
+    if isinstance(value, list) or (isinstance(value, dict) and "base64" not in value):
+        raise wrong(".value", value, 'text in quotes, or give a "type": list, set, zset or hash')
+    return values.string(value, ".value")
+
+
+def _collection(head: KeyRecord, kind: str, line: _Line) -> Iterator[Record]:
+    value = line.get("value")
+    if kind == "list":
+        return list_records(head, values.strings(value, ".value"))
+    if kind == "set":
+        return set_records(head, values.strings(value, ".value"))
+    if kind == "zset":
+        pairs = values.pairs(value, ".value")
+        scores = [(member, values.score(score, where)) for member, score, where in pairs]
+        return sorted_set_records(head, scores)
+    return hash_records(head, _fields(line))
+
+
+def _fields(line: _Line) -> list[Field]:
+    pairs = values.pairs(line.get("value"), ".value")
+    fields = {field: values.string(value, where) for field, value, where in pairs}
+    deadlines_ms = {}
+    if (given := line.get("fields_expire_at_ms")) is not None:
+        for field, deadline, where in values.pairs(given, ".fields_expire_at_ms"):
+            if field not in fields:
+                raise LineError(f"{where} is for a field that .value lacks: add it, or remove this")
+            deadlines_ms[field] = values.deadline_ms(deadline, where)
+    return [(field, value, deadlines_ms.get(field)) for field, value in fields.items()]

@@ -1,0 +1,95 @@
+"""Writes records as JSON Lines."""
+
+import base64
+import math
+import re
+from collections.abc import Iterable, Iterator
+from itertools import chain, pairwise
+
+import msgspec
+
+from quorate.transfer.records import (
+    HashRecord,
+    KeyRecord,
+    LibraryRecord,
+    ListRecord,
+    Record,
+    ScriptRecord,
+    SetRecord,
+    SortedSetRecord,
+    StringRecord,
+)
+
+VERSION = 1
+
+_find_control = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]").search
+_encode = msgspec.json.Encoder().encode
+
+
+def lines_of(records: Iterable[Record]) -> Iterator[bytes]:
+    """Yields the lines of a file, each with its newline. No record may be unsupported.
+
+    If `records` raises, the last line is missing, so that no reader takes the file for complete.
+    """
+    yield _line({"export": "begin", "version": VERSION})
+    part = 0
+    for record, following in pairwise(chain(records, [None])):
+        assert record is not None
+        if isinstance(record, LibraryRecord | ScriptRecord):
+            kind = "library" if isinstance(record, LibraryRecord) else "script"
+            yield _line({"type": kind, "value": _string(record.code)})
+            continue
+        line: dict[str, object] = {"db": record.database, "key": _string(record.key)}
+        line |= _content(record)
+        if record.deadline_ms is not None:
+            line["expires_at_ms"] = record.deadline_ms
+        part = 1 if record.is_first else part + 1
+        has_more = isinstance(following, KeyRecord) and not following.is_first
+        if has_more or part > 1:
+            line |= {"part": part, "more": has_more}
+        yield _line(line)
+    yield _line({"export": "end"})
+
+
+def _line(content: dict[str, object]) -> bytes:
+    return _encode(content) + b"\n"
+
+
+def _content(record: KeyRecord) -> dict[str, object]:
+    match record:
+        case StringRecord():
+            return {"type": "string", "value": _string(record.value)}
+        case ListRecord():
+            return {"type": "list", "value": [_string(each) for each in record.elements]}
+        case SetRecord():
+            return {"type": "set", "value": [_string(each) for each in record.members]}
+        case SortedSetRecord():
+            scores = [(member, _score(score)) for member, score in record.members]
+            return {"type": "zset", "value": _mapping(scores)}
+        case HashRecord():
+            values = [(field, _string(value)) for field, value in record.fields]
+            content = {"type": "hash", "value": _mapping(values)}
+            if record.field_deadlines_ms:
+                content["fields_expire_at_ms"] = _mapping(record.field_deadlines_ms.items())
+            return content
+    raise AssertionError(f"{type(record).__name__} has no line")
+
+
+def _string(data: bytes) -> str | dict[str, str]:
+    """Returns text as it is, and other bytes in base64."""
+    if _find_control(data) is None:
+        try:
+            return data.decode()
+        except UnicodeDecodeError:
+            pass
+    return {"base64": base64.b64encode(data).decode()}
+
+
+def _score(score: float) -> float | str:
+    return str(score) if math.isinf(score) else score
+
+
+def _mapping(pairs: Iterable[tuple[bytes, object]]) -> object:
+    """Returns an object if all names are text, else an array of pairs."""
+    named = [(_string(name), value) for name, value in pairs]
+    return dict(named) if all(isinstance(name, str) for name, _ in named) else named

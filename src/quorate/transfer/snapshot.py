@@ -1,0 +1,151 @@
+"""The keys, libraries and scripts in a snapshot, as records, without restoring the whole of it.
+
+One section is in memory at a time, and one whole hash: the deadlines of its fields follow all its
+fields. Users, sessions and `maxmemory` are passed over.
+"""
+
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, groupby
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from quorate.kv import level1
+from quorate.kv.collection import Collection
+from quorate.kv.hash_value import Hash
+from quorate.kv.keyspace import Keyspace
+from quorate.kv.list_value import List
+from quorate.kv.script_store import Library
+from quorate.kv.sections import Section, kind_of
+from quorate.kv.set_value import Set
+from quorate.kv.sorted_value import SortedSet
+from quorate.replica.records import StateSection
+from quorate.transfer.records import (
+    Field,
+    KeyRecord,
+    LibraryRecord,
+    Record,
+    ScriptRecord,
+    SourceError,
+    StringRecord,
+    hash_records,
+    list_records,
+    set_records,
+    sorted_set_records,
+)
+from quorate.wire.announcement import PREVIEW_LEVELS
+
+CollectionT = TypeVar("CollectionT", bound=Collection)
+
+_state_decoder = msgspec.msgpack.Decoder(StateSection)
+_section_decoder = msgspec.msgpack.Decoder(Section)
+
+
+class _Part(NamedTuple):
+    """A part of the collection in a key, and the date of its snapshot."""
+
+    head: KeyRecord
+    content: object
+    date_ms: int
+
+
+def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
+    """Yields what existed at the moment of a snapshot; expired keys and fields are left out.
+
+    Args:
+        sections: of a file (`read_sections`), or of `ReplicatedState.snapshot`. All are taken, so
+            a check at their end is made. Their errors pass through.
+
+    Raises:
+        SourceError: they are not one whole snapshot, or need a later release.
+    """
+    try:
+        for head, items in groupby(_items(sections), _collection_of):
+            if head is None:
+                yield from (item for item in items if not isinstance(item, _Part))
+            else:
+                yield from _collection_records(item for item in items if isinstance(item, _Part))
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise _unreadable(str(error)) from error
+
+
+def _collection_of(item: Record | _Part) -> KeyRecord | None:
+    return item.head if isinstance(item, _Part) else None
+
+
+def _unreadable(reason: str) -> SourceError:
+    return SourceError(
+        f"the snapshot cannot be read ({reason}): use the release that wrote it, or a later one"
+    )
+
+
+def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
+    is_whole = False
+    for number, data in enumerate(filter(None, sections), start=1):
+        state = _state_decoder.decode(data)
+        if is_whole or state.number != number:
+            raise _unreadable(f"section {state.number} is out of place")
+        if state.head.level > PREVIEW_LEVELS.highest:
+            raise _unreadable(f"it has level {state.head.level}")
+        for section in state.machine:
+            yield from _level1_items(section) if state.head.level == 1 else _section_items(section)
+        is_whole = state.is_last
+    if not is_whole:
+        raise SourceError("the snapshot ends too early: take another one")
+
+
+def _level1_items(section: bytes) -> Iterator[Record]:
+    keyspace = Keyspace()
+    level1.restore(section, keyspace)
+    for _, key, value in keyspace.databases[0].items():
+        assert isinstance(value, bytes)
+        yield StringRecord(database=0, key=key, value=value)
+
+
+def _section_items(data: bytes) -> Iterator[Record | _Part]:
+    section = _section_decoder.decode(data)
+    if section.script is not None:
+        kind = LibraryRecord if isinstance(section.script, Library) else ScriptRecord
+        yield kind(section.script.source)
+    database = section.database
+    for key, value, deadline_ms in section.items:
+        if 0 < deadline_ms <= section.time_ms:
+            continue
+        if isinstance(value, bytes):
+            yield StringRecord(
+                database=database, key=key, deadline_ms=deadline_ms or None, value=value
+            )
+        else:
+            head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms or None)
+            yield _Part(head, value, section.time_ms)
+
+
+def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
+    head, content, date_ms = next(parts)
+    contents = chain([content], (part.content for part in parts))
+    kind = kind_of(content)
+    if kind is List:
+        lists = (_restored(List, [each]) for each in contents)
+        return list_records(head, chain.from_iterable(x.from_end(is_left=True) for x in lists))
+    if kind is Set:
+        sets = (_restored(Set, [each]) for each in contents)
+        return set_records(head, chain.from_iterable(each.names() for each in sets))
+    if kind is SortedSet:
+        sorted_sets = (_restored(SortedSet, [each]) for each in contents)
+        scores = ((member, each.score(member)) for each in sorted_sets for member in each.names())
+        return sorted_set_records(head, scores)
+    return hash_records(head, _fields(_restored(Hash, contents), date_ms))
+
+
+def _restored(kind: type[CollectionT], parts: Iterable[object]) -> CollectionT:
+    collection = kind()
+    for part in parts:
+        collection.restore(part)
+    return collection
+
+
+def _fields(fields: Hash, date_ms: int) -> Iterator[Field]:
+    for field in fields.names():
+        value = fields.value_at(field, date_ms)
+        if value is not None:
+            yield field, value, fields.deadline(field)

@@ -1,0 +1,159 @@
+"""RDB made by hand: what no server that the tests run writes, and small samples of the rest."""
+
+import struct
+
+from tests.transfer.contents import Key
+
+
+def crc64(data):
+    """The simple twin of the library: CRC-64/Jones, a bit at a time."""
+    crc = 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x95AC9329AC4BC9B5 if crc & 1 else 0)
+    return crc
+
+
+def checked(data):
+    return data + crc64(data).to_bytes(8, "little")
+
+
+def file(*items, header=b"REDIS0015"):
+    return checked(header + b"".join(items) + b"\xff")
+
+
+def length(number):
+    if number < 64:
+        return bytes([number])
+    return (0x4000 | number).to_bytes(2) if number < 2**14 else b"\x81" + number.to_bytes(8)
+
+
+def string(data):
+    return length(len(data)) + data
+
+
+def strings(*items):
+    return b"".join(map(string, items))
+
+
+def time(ms):
+    return struct.pack("<q", ms)
+
+
+def listpack(*entries):
+    """Takes entries below 128 bytes with their encodings."""
+    body = b"".join(entry + bytes([len(entry)]) for entry in entries) + b"\xff"
+    return string(struct.pack("<IH", 6 + len(body), len(entries)) + body)
+
+
+def ziplist(*entries):
+    """Takes entries with their encodings."""
+    body, before, tail = b"", 0, 10
+    for entry in entries:
+        whole = (bytes([before]) if before < 254 else b"\xfe" + struct.pack("<I", before)) + entry
+        tail, body, before = 10 + len(body), body + whole, len(whole)
+    return string(struct.pack("<IIH", 11 + len(body), tail, len(entries)) + body + b"\xff")
+
+
+AT_MS = 1_800_000_000_000
+LONG = b"x" * 300
+ID = bytes(16)
+MODULE_ID = length(0x45E25238DF912C03)
+MODULE_ITEMS = b"\x01\x05\x02\x40\xff\x03" + bytes(4) + b"\x04" + bytes(8) + b"\x05\xc0\x01\x00"
+TEMPLATE = b"\xf2\x07\x02" + strings(b"a", b"b")
+TEMPLATED = Key("hash", {b"a": (b"1", None), b"b": (b"x", None)})
+EXPIRING = Key("hash", {b"a": (b"1", AT_MS), b"b": (b"2", None)})
+PACKED_EXPIRING = listpack(b"\x81a", b"\x01", b"\xf4" + time(AT_MS), b"\x81b", b"\x02", b"\x00")
+NODES = b"\x01" + strings(ID, b"entries")
+PENDING = b"\x01" + ID + time(1) + b"\x01"
+GROUP = b"\x01\x01g" + bytes(3) + PENDING + b"\x01\x01c" + time(1) + time(2) + b"\x01" + ID
+PRODUCERS = bytes(2) + b"\x01\x01p\x01\x01i" + bytes(4)
+
+VALUES = {
+    "compressed": (0, b"\xc3\x05\x0a\x00a\xe0\x00\x00", Key("string", b"a" * 10)),
+    "linked list": (1, b"\x03\x01a\xc1\x00\x80\x00", Key("list", [b"a", b"-32768", b""])),
+    "scores as text": (
+        3,
+        b"\x03\x01a\x040.25\x01b\xfe\x01c\xff",
+        Key("zset", {b"a": 0.25, b"b": float("inf"), b"c": float("-inf")}),
+    ),
+    "binary scores": (5, b"\x01\x01a" + struct.pack("<d", 0.1), Key("zset", {b"a": 0.1})),
+    "module": (7, MODULE_ID + MODULE_ITEMS, Key("ReJSON-RL")),
+    "zipmap": (
+        9,
+        string(b"\x02\x03foo\x02\x01hi?\x01k\xfe\x2c\x01\x00\x00\x00" + LONG + b"\xff"),
+        Key("hash", {b"foo": (b"hi", None), b"k": (LONG, None)}),
+    ),
+    "strings in a ziplist": (
+        10,
+        ziplist(b"\x00", b"\x41\x2c" + LONG, b"\x80\x00\x00\x00\x02ab", b"\x01z"),
+        Key("list", [b"", LONG, b"ab", b"z"]),
+    ),
+    "numbers in a ziplist": (
+        10,
+        ziplist(
+            *(b"\xf1", b"\xfd", b"\xfe\x80", b"\xc0\xff\x7f", b"\xf0\x00\x00\x80"),
+            *(b"\xd0\xfe\xff\xff\xff", b"\xe0" + time(-(2**63))),
+        ),
+        Key("list", [b"%d" % each for each in (0, 12, -128, 32767, -(2**23), -2, -(2**63))]),
+    ),
+    "intset": (11, string(struct.pack("<IIhh", 2, 2, -1, 7)), Key("set", {b"-1", b"7"})),
+    "scores in a ziplist": (
+        12,
+        ziplist(b"\x01a", b"\xf2", b"\x01b", b"\x03inf"),
+        Key("zset", {b"a": 1.0, b"b": float("inf")}),
+    ),
+    "hash in a ziplist": (13, ziplist(b"\x01a", b"\xf2"), Key("hash", {b"a": (b"1", None)})),
+    "quicklist of ziplists": (
+        14,
+        b"\x02" + ziplist(b"\x01a", b"\x01b") + ziplist(b"\x01c"),
+        Key("list", [b"a", b"b", b"c"]),
+    ),
+    "stream of 5.0": (
+        15,
+        NODES
+        + bytes(3)
+        + b"\x01\x01g"
+        + bytes(2)
+        + PENDING
+        + b"\x01\x01c"
+        + time(1)
+        + b"\x01"
+        + ID,
+        Key("stream"),
+    ),
+    "quicklist of listpacks": (
+        18,
+        b"\x02\x02" + listpack(b"\xdf\xff", b"\xe0\x01a", b"\xf0\x01\0\0\0b") + b"\x01\x01c",
+        Key("list", [b"-1", b"a", b"b", b"c"]),
+    ),
+    "deadlines of a candidate": (
+        22,
+        b"\x02" + length(AT_MS) + strings(b"a", b"1") + b"\x00" + strings(b"b", b"2"),
+        EXPIRING,
+    ),
+    "packed deadlines of a candidate": (23, PACKED_EXPIRING, EXPIRING),
+    "deadlines": (
+        24,
+        time(AT_MS) + b"\x02\x01" + strings(b"a", b"1") + b"\x00" + strings(b"b", b"2"),
+        EXPIRING,
+    ),
+    "packed deadlines": (25, time(AT_MS) + PACKED_EXPIRING, EXPIRING),
+    "stream of 8.6": (26, NODES + bytes(8) + GROUP + PRODUCERS, Key("stream")),
+    "stream of 8.8": (27, NODES + bytes(8) + GROUP + b"\x01" + ID + PRODUCERS, Key("stream")),
+    "array": (28, b"\x02\x01\x05\x00\x00\x01a\x09\x01" + bytes(8), Key("array")),
+    "packed with names": (
+        29,
+        b"\x00" + listpack(b"\x81a", b"\x81b") + listpack(b"\x09", b"\x01", b"\x81x"),
+        TEMPLATED,
+    ),
+    "packed with a template": (30, listpack(b"\x07", b"\x01", b"\x81x"), TEMPLATED),
+    "with names": (31, b"\x01\x02" + strings(b"a", b"b", b"1", b"x"), TEMPLATED),
+    "with a template": (32, b"\x07" + strings(b"1", b"x"), TEMPLATED),
+}
+"""The number of a type, a value of it, and what that means."""
+
+
+def item(code, value, key=b"k"):
+    return bytes([code]) + string(key) + value

@@ -1,0 +1,54 @@
+"""Fills Redis or Quorate with keys of all types, at the edges of the encodings of RDB."""
+
+import random
+
+LATER_MS = 4_102_444_800_123
+DATABASES = (0, 3, 15)
+LIBRARY = b"#!lua name=greetings\nredis.register_function('hello', function() return 'h\xe9' end)"
+
+NUMBERS = [
+    b"%d" % (sign * 2**bits + step)
+    for bits in (0, 4, 7, 12, 15, 23, 31, 63)
+    for sign in (1, -1)
+    for step in (-1, 0)
+]
+TEXTS = [b"", b"007", b"-0", b"+1", b"1.10", "żółć\n\u2028".encode(), bytes(range(256))[200:]]
+SCORES = ["-inf", "inf", "0", "-7", "0.1", "1e308", "5e-324", "9007199254740993", "-1.5e-7"]
+
+
+def fill(execute, *, has_field_deadlines=True):
+    noise = random.Random(1).randbytes
+    # With its header, one of 16,378 bytes is the entry whose size a listpack writes in its own way.
+    lengths = (63, 64, 125, 126, 253, 254, 4095, 4096, 16_377, 16_378, 16_379, 16_384, 70_000)
+    long = [noise(length) for length in lengths]
+    many = [b"member %d" % number for number in range(2500)]
+    for number, value in enumerate([*NUMBERS, *TEXTS, *long, b"squeeze " * 20_000]):
+        execute("SET", b"string %d" % number, value)
+    for key in (b"", b"12345", b"\xff\x00\r\n", b"k" * 300):
+        execute("SET", key, key, "PXAT", LATER_MS)
+    execute("SETBIT", "bitmap", 1000, 1)
+    execute("PFADD", "visitors", "a", "b")
+    sizes = {"small": NUMBERS + TEXTS, "long": long, "many": many, "numbers": NUMBERS[:-4]}
+    sizes |= {"16 bits": [b"-300", b"5"], "32 bits": [b"-70000", b"5"]}
+    for name, members in sizes.items():
+        execute("RPUSH", f"list {name}", *members, *members[:2])
+        execute("SADD", f"set {name}", *members)
+        scores = SCORES * len(members)
+        execute("ZADD", f"zset {name}", *_flat(zip(scores, members, strict=False)))
+        execute("HSET", f"hash {name}", *_flat(zip(members, reversed(members), strict=True)))
+        if has_field_deadlines:
+            key = f"expiring {name}"
+            execute("HSET", key, *_flat(zip(members, members, strict=True)))
+            execute("HPEXPIREAT", key, LATER_MS, "FIELDS", 1, members[0])
+            execute("HPEXPIREAT", key, LATER_MS + 2**33, "FIELDS", 1, members[-1])
+    for key in ("list many", "set small", "zset many", "hash many"):
+        execute("PEXPIREAT", key, LATER_MS + 1)
+    for database in DATABASES[1:]:
+        execute("SELECT", database)
+        execute("RPUSH", "list small", database)
+    execute("SELECT", 0)
+    execute("FUNCTION", "LOAD", LIBRARY)
+
+
+def _flat(pairs):
+    return [word for pair in pairs for word in pair]

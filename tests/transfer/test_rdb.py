@@ -1,0 +1,204 @@
+"""Old and rare encodings of RDB, and damage."""
+
+import contextlib
+import io
+import struct
+import tracemalloc
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from tests.transfer import rdb_bytes
+from tests.transfer.contents import Key, Trickle, keys_in
+from tests.transfer.rdb_bytes import TEMPLATE, VALUES, checked, file, item, length, listpack, string
+
+from quorate.transfer.rdb import read_dump, read_function_dump, read_records
+from quorate.transfer.rdb.reader import MAX_AUXILIARY_FIELDS
+from quorate.transfer.records import PART_BYTES, PART_MEMBERS, ScriptRecord, SourceError
+
+SIMPLE = item(0, b"\x01v")
+KEY_METADATA = b"\xf3\x01meta" + rdb_bytes.MODULE_ITEMS
+ALL = file(
+    TEMPLATE, *(item(code, value, name.encode()) for name, (code, value, _) in VALUES.items())
+)
+
+
+def read(data):
+    return list(read_records(io.BytesIO(data)))
+
+
+def error_of(data):
+    with pytest.raises(SourceError, match=r"byte \d+") as raised:
+        read(data)
+    return str(raised.value)
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_encoding(name):
+    code, value, expected = VALUES[name]
+    keys = keys_in(read(file(TEMPLATE, item(code, value), item(0, b"\x01v", b"next"))))
+    assert keys == {(0, b"k"): expected, (0, b"next"): Key("string", b"v")}
+
+
+def test_valkey_gives_its_own_meanings_to_numbers():
+    fields = b"\x02\x01a\x011" + rdb_bytes.time(rdb_bytes.AT_MS) + b"\x01b\x012" + b"\xff" * 8
+    paths = item(23, b"\x01\x01p\x01\x01f\x01v", b"paths")
+    keys = keys_in(read(file(item(22, fields), paths, header=b"VALKEY081")))
+    assert keys == {(0, b"k"): rdb_bytes.EXPIRING, (0, b"paths"): Key("path hash")}
+    assert "slots were being moved" in error_of(file(b"\xf3", header=b"VALKEY080"))
+
+
+def test_deadline_belongs_to_the_next_key_alone():
+    in_seconds = b"\xfd" + struct.pack("<i", 1_800_000_000)
+    between = b"\xf8\x40\xff" + b"\xf9\xff" + KEY_METADATA
+    data = file(b"\xfe\x40\x64", in_seconds, between, SIMPLE, item(0, b"\x00", b"other"))
+    assert keys_in(read(data)) == {
+        (100, b"k"): Key("string", b"v", 1_800_000_000_000),
+        (100, b"other"): Key("string", b""),
+    }
+
+
+def test_hints_and_data_of_modules_and_empty_collections_give_no_records():
+    module = b"\xf7" + rdb_bytes.MODULE_ID + b"\x02\x02" + rdb_bytes.MODULE_ITEMS
+    assert read(file(b"\xfb\x01\x00", b"\xf4\x7f\xff\x01\x00", module, item(2, b"\x00"))) == []
+
+
+def test_auxiliary_fields_come_before_the_first_record():
+    fields = b"\xfa" + string(b"repl-stream-db") + b"\xc0\x03" + b"\xfa\x03lua\x08return 1"
+    many = [b"\xfa" + string(b"%d" % number) + b"\x00" for number in range(300)]
+    auxiliary = {}
+    records = read_records(io.BytesIO(file(fields, *many)), auxiliary)
+    assert next(records) == ScriptRecord(b"return 1")
+    assert auxiliary == {b"repl-stream-db": b"3"}
+    assert list(records) == []
+    assert len(auxiliary) == MAX_AUXILIARY_FIELDS
+
+
+@pytest.mark.parametrize(
+    "data", [b"REDIS0004" + SIMPLE + b"\xff", b"REDIS0005" + SIMPLE + b"\xff" + bytes(8), ALL]
+)
+def test_short_reads_and_no_byte_too_many(data):
+    stream = io.BytesIO(data + b"changes")
+    assert list(read_records(Trickle(stream))) == read(data)
+    assert stream.read() == b"changes"
+
+
+@pytest.mark.parametrize("size", [b"\x7f\xff", b"\x00\xff\xff"])
+def test_both_ways_to_write_the_size_16383_in_a_listpack(size):
+    body = b"\xff\xff\xf0" + struct.pack("<I", 16_378) + b"x" * 16_378 + size + b"\x01\x01\xff"
+    data = b"REDIS0011" + item(20, string(struct.pack("<I", 4 + len(body)) + body)) + b"\xff"
+    assert read(data + bytes(8))[0].members == [b"x" * 16_378, b"1"]
+
+
+@pytest.mark.parametrize(
+    ("element", "count"),
+    [(b"a", PART_MEMBERS), (b"a" * (PART_BYTES // 4), 4)],
+    ids=["many", "long"],
+)
+def test_part_comes_before_the_rest_is_read(element, count):
+    stream = io.BytesIO(b"REDIS0009" + item(1, length(2**40) + string(element) * 2 * count))
+    assert next(read_records(stream)).elements == [element] * count
+    assert stream.read() == string(element) * count
+
+
+def test_newer_version_is_read_until_it_has_a_new_type():
+    assert len(read(file(SIMPLE, header=b"REDIS0042"))) == 1
+    assert "install a later one" in error_of(file(item(77, b""), header=b"REDIS0042"))
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (b"", "ends too early, at byte 0"),
+        (b'{"key": "a", "value": "b"}', "is no RDB"),
+        (file(SIMPLE).replace(b"\x01v", b"\x01w"), "before byte 23: the checksum is wrong"),
+        (file(item(77, b"")), "before byte 10: the type 77 is unknown"),
+        (file(item(6, b"")), "release candidate of Redis 4.0"),
+        (file(item(3, b"\x01\x01a\xfd")), "a score is not a number"),
+        (file(item(17, listpack(b"\x81a", b"\x81b"))), "a score is not a number"),
+        (file(item(16, listpack(b"\x81a"))), "lacks its last entry"),
+        (file(item(20, listpack(b"\x85a"))), "reaches beyond its listpack"),
+        (file(item(32, b"\x07")), "the template 7, which is missing"),
+        (file(item(0, b"\xc3\x02\x05\xff\xff")), "cannot be unpacked"),
+        (file(item(0, b"\xc3\x02\x05\x00a")), "cannot be unpacked"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_error_says_where_and_why(data, reason):
+    assert reason in error_of(data)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        item(0, length(2**64 - 1)),
+        item(0, length(2**29)),
+        item(0, b"\xc3\x02" + length(2**29) + b"\x00a"),
+        item(0, b"\xc3" + length(2**29) + length(2**29)),
+        item(1, length(2**64 - 1)),
+        item(7, b"\x01\x05" + length(2**64 - 1)),
+        item(11, string(struct.pack("<II", 8, 2**32 - 1))),
+    ],
+    ids=bytes.hex,
+)
+def test_no_length_is_trusted(value, tmp_path):
+    (tmp_path / "dump.rdb").write_bytes(file(value))
+    tracemalloc.start()
+    try:
+        with (tmp_path / "dump.rdb").open("rb") as stream, pytest.raises(SourceError):
+            list(read_records(stream))
+        assert tracemalloc.get_traced_memory()[1] < 2**20
+    finally:
+        tracemalloc.stop()
+
+
+def test_every_cut_is_noticed():
+    for size in range(len(ALL)):
+        assert f"ends too early, at byte {size}:" in error_of(ALL[:size])
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_every_changed_byte_of_a_value_is_noticed(name):
+    data = file(TEMPLATE, item(*VALUES[name][:2]))
+    for position in range(9, len(data)):
+        for byte in {0, 0x7F, 0xFE, data[position] ^ 1} - {data[position]}:
+            error_of(data[:position] + bytes([byte]) + data[position + 1 :])
+
+
+@given(
+    st.sampled_from(list(VALUES.values())),
+    st.lists(st.tuples(st.integers(0, 60), st.integers(0, 3), st.binary(max_size=3)), max_size=4),
+    st.none() | st.integers(0, 255),
+    st.sampled_from([12, 80]),
+)
+def test_damage_without_a_checksum_raises_nothing_else(sample, edits, other_code, version):
+    code, value = sample[0] if other_code is None else other_code, bytearray(sample[1])
+    for position, removed, inserted in edits:
+        value[position : position + removed] = inserted
+    with contextlib.suppress(SourceError):
+        read(b"REDIS%04d" % version + TEMPLATE + item(code, value) + b"\xff" + bytes(8))
+    payload = bytes([code]) + value + struct.pack("<H", version) + bytes(8)
+    with contextlib.suppress(SourceError):
+        list(read_dump(payload, database=0, key=b"k"))
+    with contextlib.suppress(SourceError):
+        read_function_dump(payload)
+
+
+def test_dump_may_have_metadata_and_no_checksum():
+    payload = KEY_METADATA + b"\x00\x01v\x0d\x00" + bytes(8)
+    assert keys_in(read_dump(payload, database=1, key=b"k")) == {(1, b"k"): Key("string", b"v")}
+
+
+@pytest.mark.parametrize(
+    ("payload", "reason"),
+    [
+        (b"", "ends too early"),
+        (checked(b"\x00\x01v\x0b\x00").replace(b"v", b"w"), "the checksum is wrong"),
+        (checked(b"\x00\x01vw\x0b\x00"), "does not end where the payload does"),
+        (checked(b"\x00\x02v\x0b\x00"), "does not end where the payload does"),
+    ],
+    ids=["empty", "changed", "too long", "too short"],
+)
+def test_damaged_dump(payload, reason):
+    with pytest.raises(SourceError, match=reason):
+        list(read_dump(payload, database=0, key=b"k"))

@@ -1,0 +1,151 @@
+"""What real servers save and dump is read as they answer it."""
+
+import contextlib
+import io
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import hiredis
+import pytest
+from tests.integration.eventually import eventually
+from tests.kv.redis_server import Redis
+from tests.transfer.contents import Key, keys_in, keys_of_server
+from tests.transfer.sample_data import DATABASES, LIBRARY, fill
+
+from quorate.transfer.rdb import read_dump, read_function_dump, read_records
+from quorate.transfer.records import LibraryRecord
+
+pytestmark = pytest.mark.processes
+
+BUILD = Path(__file__).parents[2] / "build"
+PROGRAMS = {
+    "debian": "redis-check-rdb",  # a whole Redis if it is called `redis-server`
+    "redis": os.environ.get("REDIS_FOR_TESTS") or BUILD / "redis/bin/redis-server",
+    "valkey": BUILD / "valkey/bin/valkey-server",
+}
+
+
+class Server:
+    def __init__(self, directory):
+        self._directory = directory
+        self.connection = Redis(directory / "socket")
+        self.has_field_deadlines = self.has("HPEXPIREAT")
+
+    def execute(self, *words):
+        reply = self.connection.execute(*words)
+        assert not isinstance(reply, hiredis.ReplyError), words[:2]
+        return reply
+
+    def has(self, command):
+        return self.execute("COMMAND", "INFO", command) != [None]
+
+    def keys(self, databases=DATABASES):
+        return keys_of_server(self.execute, databases, has_field_deadlines=self.has_field_deadlines)
+
+    def saved(self):
+        self.execute("SAVE")
+        return (self._directory / "dump.rdb").read_bytes()
+
+
+@pytest.fixture(params=PROGRAMS)
+def start(request):
+    """Starts a server with some options; it ends with the test."""
+    program = shutil.which(str(PROGRAMS[request.param]))
+    if program is None:
+        pytest.skip(f"needs {PROGRAMS[request.param]}")
+    with contextlib.ExitStack() as stack:
+        yield lambda *options: stack.enter_context(running(program, options))
+
+
+@contextlib.contextmanager
+def running(program, options):
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        words = ["--port", "0", "--unixsocket", f"{name}/socket", "--save", "", "--dir", name]
+        with subprocess.Popen(
+            ["redis-server", *words, *options], executable=program, stdout=subprocess.DEVNULL
+        ) as process:
+            try:
+                server = eventually(lambda: connected(directory), "the server listens")
+                with contextlib.closing(server.connection):
+                    yield server
+            finally:
+                process.kill()
+
+
+def connected(directory):
+    try:
+        return Server(directory)
+    except OSError:
+        return None
+
+
+def add_streams(server):
+    server.execute("XADD", "stream", "1-1", "a", "b" * 100)
+    server.execute("XADD", "stream", "2-1", "a", "c")
+    server.execute("XGROUP", "CREATE", "stream", "group", 0)
+    server.execute("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", "stream", ">")
+    server.execute("XGROUP", "CREATE", "empty stream", "group", "$", "MKSTREAM")
+    if server.has("XNACK"):
+        server.execute("XNACK", "stream", "group", "FAIL", "IDS", 1, "1-1")
+    if server.has("XCFGSET"):
+        server.execute("XADD", "stream", "IDMP", "producer", "id", "*", "a", "d")
+    if server.has("ARSET"):
+        server.execute("ARSET", "array", 1000, "text", 1, 3.5, "long text " * 10)
+        server.execute("ARINSERT", "array", "inserted")
+
+
+PACKED_HOWEVER_LONG = ("--hash-max-ziplist-value", "1000000", "--zset-max-ziplist-value", "1000000")
+SETTINGS = {
+    "default": (),
+    "plain": ("--rdbcompression", "no", "--rdbchecksum", "no", "--maxmemory-policy", "allkeys-lru"),
+    "packed": (
+        *PACKED_HOWEVER_LONG,
+        "--list-compress-depth",
+        "1",
+        "--list-max-ziplist-size",
+        "100",
+    ),
+}
+
+
+@pytest.mark.parametrize("settings", SETTINGS)
+def test_file_has_what_the_server_answers(start, settings):
+    server = start(*SETTINGS[settings])
+    fill(server.execute, has_field_deadlines=server.has_field_deadlines)
+    add_streams(server)
+    stream, auxiliary = io.BytesIO(server.saved() + b"changes"), {}
+
+    records = list(read_records(stream, auxiliary))
+
+    keys, expected = keys_in(records), server.keys()
+    assert keys == expected
+    assert list(keys[0, b"hash 16 bits"].value) == list(expected[0, b"hash 16 bits"].value)
+    assert [each for each in records if isinstance(each, LibraryRecord)] == [LibraryRecord(LIBRARY)]
+    assert auxiliary[b"redis-bits"] == b"64"
+    assert stream.read() == b"changes"
+
+
+def test_dump_has_what_the_server_answers(start):
+    server = start()
+    fill(server.execute, has_field_deadlines=server.has_field_deadlines)
+    add_streams(server)
+    for (_, key), expected in server.keys([0]).items():
+        payload = server.execute("DUMP", key)
+        records = read_dump(payload, database=7, key=key, deadline_ms=expected.deadline_ms)
+        assert keys_in(records) == {(7, key): expected}
+    assert read_function_dump(server.execute("FUNCTION", "DUMP")) == [LibraryRecord(LIBRARY)]
+
+
+def test_frequencies_and_large_elements_of_lists(start):
+    server = start("--maxmemory-policy", "allkeys-lfu", "--enable-debug-command", "yes")
+    server.execute("DEBUG", "QUICKLIST-PACKED-THRESHOLD", 100)
+    elements = [b"small", b"large" * 3000, b"small again"]
+    server.execute("RPUSH", "list", *elements)
+    data = server.saved()
+    assert re.search(rb"\xf9.\x12\x04list", data, re.DOTALL)
+    assert keys_in(read_records(io.BytesIO(data))) == {(0, b"list"): Key("list", elements)}
