@@ -218,6 +218,7 @@ def test_line_written_by_hand(fields, expected):
             '.fields_expire_at_ms["b"] is for a field that .value lacks',
         ),
         ('{"export": "begin", "version": 2}', "install a later release"),
+        ('{"key": "k", "type": "zset", "value": {"a": -Infinity}}', 'score as "inf" or "-inf"'),
         ("{", "`jq -c .`"),
         ('[{"key": "k", "value": "v"}]', "`jq -c '.[]'`"),
         ("SET k v", "write one object on each line"),

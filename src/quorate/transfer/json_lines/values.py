@@ -48,6 +48,8 @@ def _advice(text: str) -> str:
         return "write one object on each line; `jq -c '.[]'` does that for an array"
     if text.startswith("{") and not text.endswith("}"):
         return "the file was cut off, or the object has several lines, which `jq -c .` would join"
+    if "Infinity" in text:  # as Python's `json` writes it
+        return 'write an infinite score as "inf" or "-inf", with the quotes'
     return 'write one object on each line, such as {"key": "greeting", "value": "hello"}'
 
 
