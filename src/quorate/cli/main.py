@@ -29,6 +29,7 @@ _COMMANDS = {
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",
+    "export": "quorate.cli.export",
     "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",
