@@ -28,6 +28,7 @@ _COMMANDS = {
     "member": "quorate.cli.member",
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
+    "backup": "quorate.cli.backup",
     "recover": "quorate.cli.recover",
     "export": "quorate.cli.export",
     "bench": "quorate.cli.bench",
