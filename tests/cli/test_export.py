@@ -19,7 +19,7 @@ from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def executor(server):
@@ -112,7 +112,6 @@ def test_damaged_backup_leaves_the_old_file(quorate, backup, tmp_path):
     assert sorted(tmp_path.iterdir()) == [damaged, path]
 
 
-@pytest.mark.long
 def test_termination_leaves_no_file(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(HANG_S)
@@ -125,7 +124,6 @@ def test_termination_leaves_no_file(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "status", "message"),
     [

@@ -133,7 +133,7 @@ def intset(data: bytes) -> Iterator[bytes]:
     width, count = _INTSET_HEADER.unpack_from(data)
     if width not in _INTSET_FORMATS or len(data) != _INTSET_HEADER.size + width * count:
         raise PackingError("an intset has another size than its header says")
-    for number in struct.iter_unpack(_INTSET_FORMATS[width], data[_INTSET_HEADER.size :]):
+    for (number,) in struct.iter_unpack(_INTSET_FORMATS[width], data[_INTSET_HEADER.size :]):
         yield b"%d" % number
 
 
