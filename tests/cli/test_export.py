@@ -1,6 +1,8 @@
 """`quorate export`, of a real cluster and of its backup."""
 
+import asyncio
 import gzip
+import hashlib
 import io
 import json
 import os
@@ -16,6 +18,7 @@ from tests.integration.eventually import HANG_S
 from tests.transfer.contents import keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
+from quorate.runtime.local_cluster import LocalCluster
 from quorate.transfer.json_lines import read_records
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord
 
@@ -145,3 +148,19 @@ def test_mistakes(quorate, tmp_path, arguments, status, message):
     assert message in error_of(ended)
     assert (ended.returncode, ended.stdout) == (status, b"")
     assert (tmp_path / "other").read_text() == "something else"
+
+
+def test_import_gives_another_cluster_the_same_data(quorate, servers, keys, tmp_path):
+    path = tmp_path / "data.jsonl.gz"
+    assert quorate("export", path, servers).returncode == 0
+    with LocalCluster.create(tmp_path / "other", nodes=1) as other:
+        other.start()
+        asyncio.run(other.wait_until_serving())
+        imported = quorate("import", path, "--servers", other.servers[0])
+        assert imported.returncode == 0, imported.stderr
+        execute = executor(other.servers[0])
+        copied = keys_of_server(execute, DATABASES)
+        assert copied == keys
+        assert list(copied[0, b"hash small"].value) == list(keys[0, b"hash small"].value)
+        assert execute("FCALL", "hello", 0) == b"h\xe9"
+        assert execute("EVALSHA", hashlib.sha1(b"return 1").hexdigest(), 0) == 1
