@@ -9,7 +9,8 @@ from quorate.cli.cluster_options import CLUSTER_VARIABLES
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
-_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE)
+SOURCE_PASSWORD_VARIABLE = "QUORATE_SOURCE_PASSWORD"  # noqa: S105 - its name
+_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE)
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables

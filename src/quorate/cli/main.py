@@ -1,6 +1,7 @@
 """The `quorate` command: finds the subcommand, and turns its failure into one line and a status."""
 
 import importlib
+import keyword
 import os
 import sys
 from typing import NoReturn
@@ -29,6 +30,7 @@ _COMMANDS = {
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",
+    "import": "quorate.cli.importing",
     "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",
@@ -75,7 +77,8 @@ class _LazyGroup(click.Group):
         module = _COMMANDS.get(cmd_name)
         if module is None:
             return None
-        command = getattr(importlib.import_module(module), cmd_name)
+        name = f"{cmd_name}_" if keyword.iskeyword(cmd_name) else cmd_name
+        command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         return command
 

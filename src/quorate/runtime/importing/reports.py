@@ -1,0 +1,78 @@
+"""What an import tells its operator: progress, keys that it skips, and why it ends."""
+
+from typing import Protocol
+
+from quorate.transfer.translation import Key
+
+MAX_SHOWN_BYTES = 200
+
+
+class ImportFailedError(Exception):
+    """The import cannot go on; the text says why, and what to do."""
+
+
+class Console(Protocol):
+    """The operator's terminal or log."""
+
+    def say(self, line: str) -> None: ...
+
+    def warn(self, line: str) -> None: ...
+
+    def show_progress(self, line: str) -> None:
+        """May drop the line. Raises `KeyboardInterrupt` if the operator has asked for that."""
+
+    def await_switch(self, timeout_s: float) -> bool:
+        """Waits; returns whether the operator has asked for the switch since the last call."""
+
+
+def quoted(name: bytes) -> str:
+    """Returns a name in quotes, on one line and without control characters."""
+    shown = name[:MAX_SHOWN_BYTES]
+    try:
+        text = repr(shown.decode())
+    except UnicodeDecodeError:
+        text = repr(shown).removeprefix("b")
+    return text if shown == name else f"{text}... ({len(name):,} bytes)"
+
+
+def named(key: Key) -> str:
+    database, name = key
+    return f"the key {quoted(name)}" + (f" of database {database}" if database else "")
+
+
+def counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+class Omissions:
+    """Ends the import at what a cluster cannot take, or names and counts it.
+
+    Attributes:
+        are_allowed: whether the operator has agreed to them.
+        count: how many there were.
+    """
+
+    def __init__(self, console: Console, *, are_allowed: bool) -> None:
+        self._console = console
+        self.are_allowed = are_allowed
+        self.count = 0
+
+    def omit(self, what: str, reason: str) -> None:
+        if not self.are_allowed:
+            raise ImportFailedError(
+                f"{what} cannot be imported: {_with_remedy(reason)}. Change that in the source, or "
+                "give --skip-unsupported to go on without it"
+            )
+        self.count += 1
+        self._console.warn(f"skipped {what}: {_with_remedy(reason)}")
+
+
+def _with_remedy(reason: str) -> str:
+    reason = reason.removeprefix("ERR ").rstrip(".")
+    if reason.startswith("key exceeds"):
+        return f"{reason}; see --max-key-bytes of `quorate serve`"
+    if reason.startswith("string exceeds"):
+        return f"{reason}; see --max-value-bytes of `quorate serve`"
+    if reason.startswith("Library") and reason.endswith("already exists"):
+        return f"{reason} in the cluster; --replace overwrites it"
+    return reason

@@ -1,0 +1,98 @@
+"""The commands that write a record into a cluster."""
+
+from itertools import chain
+
+from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES
+from quorate.transfer.records import (
+    HashRecord,
+    KeyRecord,
+    ListRecord,
+    SetRecord,
+    SortedSetRecord,
+    StringRecord,
+    UnsupportedRecord,
+)
+
+Words = list[bytes]
+
+STRING_PIECE_BYTES = 1024 * 1024
+"""A longer string grows by `APPEND`, which can make longer values than one argument may have."""
+
+
+def obstacle_of(record: KeyRecord) -> str | None:
+    """Returns why no cluster can take a key; None if a cluster with suitable limits can."""
+    if record.database >= DATABASES:
+        return f"Quorate has the databases 0 to {DATABASES - 1}"
+    if isinstance(record, UnsupportedRecord):
+        return f"Quorate does not have the type {record.type_name}"
+    if isinstance(record, StringRecord) and len(record.value) > LARGEST_VALUE_BYTES:
+        return f"it has {len(record.value):,} bytes, and a string at most {LARGEST_VALUE_BYTES:,}"
+    return None
+
+
+def commands_for(record: KeyRecord, *, may_exist: bool) -> list[Words]:
+    """Returns the commands for a record without an obstacle.
+
+    Each part of a collection ends with the deadline of the key. If the key expires between two
+    parts, the later part makes it anew, and the deadline removes it again.
+
+    Args:
+        record: a key, or a part of one.
+        may_exist: whether the cluster may have another value in this key.
+    """
+    key = record.key
+    deadline = None if record.deadline_ms is None else b"%d" % max(1, record.deadline_ms)
+    if isinstance(record, StringRecord):
+        value, step = record.value, STRING_PIECE_BYTES
+        if len(value) <= step:
+            words = [b"SET", key, value]
+            return [words if deadline is None else [*words, b"PXAT", deadline]]
+        commands = [
+            [b"APPEND" if start else b"SET", key, value[start : start + step]]
+            for start in range(0, len(value), step)
+        ]
+    else:
+        commands = [[b"DEL", key]] if may_exist and record.is_first else []
+        commands += [words for words in _additions(record) if len(words) > 2]
+    if deadline is not None:
+        commands.append([b"PEXPIREAT", key, deadline])
+    return commands
+
+
+def _additions(record: KeyRecord) -> list[Words]:
+    key = record.key
+    if isinstance(record, ListRecord):
+        return [[b"RPUSH", key, *record.elements]]
+    if isinstance(record, SetRecord):
+        return [[b"SADD", key, *record.members]]
+    if isinstance(record, SortedSetRecord):
+        pairs = [(b"%r" % score, member) for member, score in record.members]
+        return [[b"ZADD", key, *chain.from_iterable(pairs)]]
+    assert isinstance(record, HashRecord)
+    by_deadline: dict[int, Words] = {}
+    for field, deadline_ms in record.field_deadlines_ms.items():
+        by_deadline.setdefault(max(1, deadline_ms), []).append(field)
+    return [
+        [b"HSET", key, *chain.from_iterable(record.fields)],
+        *(expire_fields(key, b"%d" % ms, fields) for ms, fields in by_deadline.items()),
+    ]
+
+
+def expire_fields(key: bytes, deadline_ms: bytes, fields: Words) -> Words:
+    return [b"HPEXPIREAT", key, deadline_ms, b"FIELDS", b"%d" % len(fields), *fields]
+
+
+def longest_member(record: KeyRecord) -> bytes:
+    """Returns the longest argument but the key that a record needs."""
+    members: list[bytes] = []
+    if isinstance(record, StringRecord):
+        return record.value[:STRING_PIECE_BYTES]
+    if isinstance(record, ListRecord):
+        members = record.elements
+    elif isinstance(record, SetRecord):
+        members = record.members
+    elif isinstance(record, SortedSetRecord):
+        members = [member for member, _ in record.members]
+    elif isinstance(record, HashRecord):
+        members = list(chain.from_iterable(record.fields))
+    return max(members, key=len, default=b"")

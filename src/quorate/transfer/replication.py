@@ -1,0 +1,94 @@
+"""What a Redis sends to a replica after its snapshot: commands, with `SELECT` and `MULTI`."""
+
+import hiredis
+import msgspec
+
+from quorate.transfer.loading import Words
+from quorate.transfer.records import SourceError
+from quorate.transfer.translation import MAX_BYTES, MAX_WORDS, size_of
+
+MAX_TRANSACTION_COMMANDS = 5_000
+"""Each may become two commands, and a node takes 10,000."""
+_WORDS_PER_COMMAND = 8  # the most that translation and counting add to the doubled words
+
+
+class Step(msgspec.Struct, frozen=True, gc=False):
+    """A command, or the commands of a transaction, each with its database and in capitals."""
+
+    commands: list[tuple[int, Words]]
+
+
+class ChangeParser:
+    """Parses a replication stream.
+
+    A transaction that would not fit into one request comes in several steps.
+
+    Args:
+        offset: of the stream at the snapshot.
+        database: that is selected there.
+
+    Attributes:
+        offset: where the last complete command outside a transaction ends.
+    """
+
+    def __init__(self, offset: int, database: int) -> None:
+        self.offset = self._parsed = offset
+        self._database = database
+        self._reader = hiredis.Reader()
+        self._queued: list[tuple[int, Words]] | None = None
+        self._words = self._bytes = 0
+
+    def receive(self, data: bytes) -> list[Step]:
+        """Takes in bytes, and returns the steps that they complete.
+
+        Raises:
+            SourceError: the bytes are no commands.
+        """
+        self._reader.feed(data)
+        steps: list[Step] = []
+        while (words := self._next_command()) is not None:
+            words[0] = name = words[0].upper()
+            if name == b"SELECT":
+                self._database = int(words[1])
+            elif name == b"MULTI":
+                self._queued, self._words, self._bytes = [], 0, 0
+            elif self._queued is None:
+                steps.append(Step([(self._database, words)]))
+            elif name == b"EXEC":
+                steps.append(Step(self._queued))
+                self._queued = None
+            else:
+                steps += self._queue(self._queued, words)
+            if self._queued is None:
+                self.offset = self._parsed
+        return steps
+
+    def _next_command(self) -> Words | None:
+        try:
+            words = self._reader.gets()
+            if words is False:
+                return None
+            if isinstance(words, list) and words and isinstance(words[0], bytes):
+                # Redis writes the one shortest encoding, so this is the length that it has sent.
+                self._parsed += len(hiredis.pack_command(tuple(words)))
+                return words
+        except (hiredis.ProtocolError, TypeError):
+            pass
+        raise SourceError(f"the source has sent something that is no command, at {self._parsed}")
+
+    def _queue(self, queued: list[tuple[int, Words]], words: Words) -> list[Step]:
+        """Adds a command to a transaction; returns the earlier ones if it does not fit."""
+        steps = []
+        count, size = 2 * len(words) + _WORDS_PER_COMMAND, size_of(words)
+        if (
+            len(queued) == MAX_TRANSACTION_COMMANDS
+            or self._words + count > MAX_WORDS
+            or self._bytes + size > MAX_BYTES
+        ):
+            steps.append(Step(queued.copy()))
+            queued.clear()
+            self._words = self._bytes = 0
+        queued.append((self._database, words))
+        self._words += count
+        self._bytes += size
+        return steps

@@ -1,0 +1,101 @@
+"""Decides what a command in the replication stream of a Redis becomes in a cluster.
+
+A command is repeated only if it is known to give the same bytes in both. For any other, the keys
+that it has written are fetched anew. So a command of a later Redis costs time, and is never wrong.
+
+Redis sends a command only if it has changed something, and sends the effect of a random or blocking
+one. Conditions are removed here: they were met, and a cluster has other deadlines during an import.
+"""
+
+from quorate.kv.access import WRITE
+from quorate.kv.data_commands import DATA_COMMANDS
+from quorate.transfer.loading import Words, expire_fields
+
+Key = tuple[int, bytes]
+"""A database, and a name in it."""
+
+MAX_WORDS = 90_000
+MAX_BYTES = 32 * 1024 * 1024
+"""Of a command or a transaction. With its batch around it, it is still one request."""
+
+WITHOUT_EFFECT = frozenset(b"PING PUBLISH REPLCONF SCRIPT SPUBLISH".split())
+SCRIPTS = frozenset(b"EVAL EVALSHA FCALL".split())
+"""Before release 7, Redis can be set up to send a script instead of its writes."""
+ON_DATABASES = frozenset(b"FLUSHALL FLUSHDB SWAPDB".split())
+ANSWER_ONE = frozenset(b"COPY MOVE PEXPIREAT RENAMENX".split())
+"""These have changed something in the source, so the answer 0 shows a difference."""
+
+# Not among these: HyperLogLogs (their bytes depend on settings and on a cached count), sums of
+# scores and distances (rounding), and what has an order that Redis does not define.
+_REPEATED = frozenset(
+    b"""
+    APPEND BITFIELD BITOP COPY DECR DECRBY DEL GETDEL GETSET HDEL HINCRBY HMSET HPERSIST HSET INCR
+    INCRBY LINSERT LMOVE LPOP LPUSH LPUSHX LREM LSET LTRIM MOVE MSET MSETNX PERSIST RENAME RENAMENX
+    RPOP RPOPLPUSH RPUSH RPUSHX SADD SDIFFSTORE SETBIT SETNX SETRANGE SINTERSTORE SMOVE SREM
+    SUNIONSTORE UNLINK ZADD ZDIFFSTORE ZINCRBY ZPOPMAX ZPOPMIN ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE
+    """.split()
+)
+_KEY_POSITIONS = dict.fromkeys(
+    b"HSETEX RESTORE RESTORE-ASKING XACK XADD XCLAIM XDEL XSETID XTRIM".split(), 1
+) | {b"XGROUP": 2}
+"""Frequent commands that Quorate lacks. For others the source is asked."""
+_CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
+
+
+def size_of(words: Words) -> int:
+    return sum(map(len, words))
+
+
+def translate(words: Words) -> list[Words] | None:
+    """Returns the commands with the same effect; None if the written keys have to be fetched.
+
+    The name of the command is in capitals. In the result, a deadline appears only in
+    `SET key value PXAT ms`, `PEXPIREAT key ms` and `HPEXPIREAT key ms FIELDS ...`.
+    """
+    if len(words) > MAX_WORDS or size_of(words) > MAX_BYTES:
+        return None
+    if words[0] in _REPEATED:
+        return [words]
+    match words:
+        case [b"SET", key, value, *options]:
+            match _without_conditions(options):
+                case ([] | [b"KEEPTTL"] | [b"PXAT", _]) as rest:
+                    return [[b"SET", key, value, *rest]]
+        case [b"PEXPIREAT", key, deadline, *_]:
+            return [[b"PEXPIREAT", key, deadline]]
+        case [b"HSETNX", *arguments]:
+            return [[b"HSET", *arguments]]
+        case [b"HPEXPIREAT", key, deadline, marker, _, *fields] if marker.upper() == b"FIELDS":
+            return [expire_fields(key, deadline, fields)]
+        case [b"HPEXPIREAT", key, deadline, _, marker, b"1", field] if marker.upper() == b"FIELDS":
+            # With several fields, some releases also send those that did not meet the condition.
+            return [expire_fields(key, deadline, [field])]
+        case [b"HSETEX", key, unit, deadline, marker, _, *pairs]:
+            if (unit.upper(), marker.upper()) == (b"PXAT", b"FIELDS"):
+                return [[b"HSET", key, *pairs], expire_fields(key, deadline, pairs[::2])]
+    return None
+
+
+def _without_conditions(options: Words) -> Words:
+    return [word for word in map(bytes.upper, options) if word not in _CONDITIONS]
+
+
+def keys_of(database: int, words: Words) -> tuple[list[Key], list[Key]] | None:
+    """Returns the keys that a command writes, and those that it only reads; None if unknown."""
+    name = words[0]
+    if name == b"MOVE":
+        return [(database, words[1]), (int(words[2]), words[1])], []
+    if name == b"COPY":
+        options = [word.upper() for word in words[3:]]
+        named = [int(options[n + 1]) for n, word in enumerate(options) if word == b"DB"]
+        return [([database, *named][-1], words[2])], [(database, words[1])]
+    if name in _KEY_POSITIONS:
+        return [(database, words[_KEY_POSITIONS[name]])], []
+    if name not in DATA_COMMANDS:
+        return None
+    used = DATA_COMMANDS[name].used_keys(words)
+    written = [(database, key) for key, rights in used if rights & WRITE]
+    read = [(database, key) for key, rights in used if not rights & WRITE]
+    if written:
+        return written, read
+    return (read, []) if read else None  # PFCOUNT is a read here, and stores a count in Redis
