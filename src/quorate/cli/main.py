@@ -1,6 +1,7 @@
 """The `quorate` command: finds the subcommand, and turns its failure into one line and a status."""
 
 import importlib
+import keyword
 import os
 import sys
 from typing import NoReturn
@@ -31,6 +32,7 @@ _COMMANDS = {
     "backup": "quorate.cli.backup",
     "recover": "quorate.cli.recover",
     "export": "quorate.cli.export",
+    "import": "quorate.cli.importing",
     "bench": "quorate.cli.bench",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",
@@ -77,7 +79,8 @@ class _LazyGroup(click.Group):
         module = _COMMANDS.get(cmd_name)
         if module is None:
             return None
-        command = getattr(importlib.import_module(module), cmd_name)
+        name = f"{cmd_name}_" if keyword.iskeyword(cmd_name) else cmd_name
+        command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         return command
 
