@@ -12,7 +12,7 @@ from tests.transfer import rdb_bytes
 from tests.transfer.contents import Key, Trickle, keys_in
 from tests.transfer.rdb_bytes import TEMPLATE, VALUES, checked, file, item, length, listpack, string
 
-from quorate.transfer.rdb import read_dump, read_function_dump, read_records
+from quorate.transfer.rdb import read_dump, read_records
 from quorate.transfer.rdb.reader import MAX_AUXILIARY_FIELDS
 from quorate.transfer.records import PART_BYTES, PART_MEMBERS, ScriptRecord, SourceError
 
@@ -180,8 +180,6 @@ def test_damage_without_a_checksum_raises_nothing_else(sample, edits, other_code
     payload = bytes([code]) + value + struct.pack("<H", version) + bytes(8)
     with contextlib.suppress(SourceError):
         list(read_dump(payload, database=0, key=b"k"))
-    with contextlib.suppress(SourceError):
-        read_function_dump(payload)
 
 
 def test_dump_may_have_metadata_and_no_checksum():

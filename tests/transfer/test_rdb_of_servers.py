@@ -16,7 +16,7 @@ from tests.kv.redis_server import Redis
 from tests.transfer.contents import Key, keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
-from quorate.transfer.rdb import read_dump, read_function_dump, read_records
+from quorate.transfer.rdb import read_dump, read_records
 from quorate.transfer.records import LibraryRecord
 
 pytestmark = pytest.mark.processes
@@ -138,7 +138,6 @@ def test_dump_has_what_the_server_answers(start):
         payload = server.execute("DUMP", key)
         records = read_dump(payload, database=7, key=key, deadline_ms=expected.deadline_ms)
         assert keys_in(records) == {(7, key): expected}
-    assert read_function_dump(server.execute("FUNCTION", "DUMP")) == [LibraryRecord(LIBRARY)]
 
 
 def test_frequencies_and_large_elements_of_lists(start):

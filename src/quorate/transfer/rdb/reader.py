@@ -29,6 +29,7 @@ MAX_AUXILIARY_BYTES = 4096
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 _HEADER_BYTES = 9
 _DUMP_FOOTER_BYTES = 10
+"""The version and the checksum."""
 _FIRST_WITH_CHECKSUM = 5
 _FIRST_OF_VALKEY = 80
 _ABANDONED = {6: "4.0", 246: "7.0"}
@@ -88,39 +89,15 @@ def read_dump(
     Raises:
         SourceError: the payload is damaged, or has an unknown type.
     """
-    scanner, items = _open_dump(payload)
-    yield from items.dumped(KeyRecord(database=database, key=key, deadline_ms=deadline_ms))
-    _check_dump_end(scanner, payload)
-
-
-def read_function_dump(payload: bytes) -> list[LibraryRecord]:
-    """Returns the libraries in the payload of `FUNCTION DUMP` or `FUNCTION RESTORE`.
-
-    Raises:
-        SourceError: the payload is damaged.
-    """
-    scanner, _ = _open_dump(payload)
-    libraries = []
-    while scanner.offset < len(payload) - _DUMP_FOOTER_BYTES:
-        if scanner.byte() != _Opcode.LIBRARY:
-            raise scanner.damaged("it holds something else than libraries")
-        libraries.append(LibraryRecord(scanner.string()))
-    _check_dump_end(scanner, payload)
-    return libraries
-
-
-def _open_dump(payload: bytes) -> tuple[Scanner, "_Items"]:
-    """Checks the footer, which has the version and the checksum, and returns to the beginning."""
+    value_bytes = max(0, len(payload) - _DUMP_FOOTER_BYTES)
     whole = Scanner(io.BytesIO(payload))
-    whole.skip(max(0, len(payload) - _DUMP_FOOTER_BYTES))
+    whole.skip(value_bytes)
     version = whole.integer(2)
     _check_sum(whole)
     scanner = Scanner(io.BytesIO(payload))
-    return scanner, _Items(scanner, version)
-
-
-def _check_dump_end(scanner: Scanner, payload: bytes) -> None:
-    if scanner.offset != len(payload) - _DUMP_FOOTER_BYTES:
+    head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms)
+    yield from _Items(scanner, version).dumped(head)
+    if scanner.offset != value_bytes:
         raise scanner.damaged("the value does not end where the payload does")
 
 
