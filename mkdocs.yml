@@ -41,7 +41,7 @@ nav:
       - Backup and restore: backup.md
       - Disaster recovery: disaster.md
       - Moving in: import.md
-      - Moving out: export.md
+      - Export and file formats: export.md
   - Reference:
       - Commands: cli.md
       - Python client: clerk.md

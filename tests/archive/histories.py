@@ -17,7 +17,7 @@ from quorate.storage.snapshot_file import SnapshotWriter
 from quorate.testing.simulator.memory_disk import MemoryDisk
 
 WRITER = "0123abcd"
-CLOCK_OFFSET_MS = 1_600_000_000_000
+CLOCK_OFFSETS = {1: 1_600_000_000_000}
 
 
 class History:
@@ -36,7 +36,7 @@ class History:
     def replay(self, index):
         replay = Replay()
         for entry in self.entries[:index]:
-            replay.apply(entry, replay.date_of(entry, CLOCK_OFFSET_MS), "the log")
+            replay.apply(entry, replay.date_of(entry, CLOCK_OFFSETS), "the log")
         return replay
 
     @functools.cache  # noqa: B019 - there is one history for each level
@@ -65,11 +65,11 @@ class Archived:
 
     def add_piece(self, first, last, writer=WRITER):
         entries = self.history.entries[first - 1 : last]
-        return self.archive.add_piece(PieceContents(entries, CLOCK_OFFSET_MS), writer)
+        return self.archive.add_piece(PieceContents(entries, CLOCK_OFFSETS), writer)
 
     def add_snapshot(self, index, writer=WRITER):
         file = self.history.snapshot(index)
-        return self.archive.add_snapshot(file, "own", writer, clock_offset_ms=CLOCK_OFFSET_MS)
+        return self.archive.add_snapshot(file, "own", writer, CLOCK_OFFSETS)
 
     def damage(self, part):
         data = bytearray(self.store.contents[f"c/{part.name}"])

@@ -17,7 +17,7 @@ from quorate.runtime.stores.location import open_store
 from quorate.storage.readables import ReadableBytes
 
 INDICES = st.integers(1, 10**16 - 1)
-CONTENTS = PieceContents(history_of(1).entries[:3], -5)
+CONTENTS = PieceContents(history_of(1).entries[:3], {1: -5})
 PIECE = Piece(1, 3, WRITER, 0)
 
 
@@ -96,7 +96,7 @@ def test_damaged_snapshot_of_a_node_is_not_copied():
     file = archived.history.snapshot(20)
     cut = ReadableBytes(file.read_at(0, file.size - 1))
     with pytest.raises(DamageError, match="own is damaged"):
-        archived.archive.add_snapshot(cut, "own", WRITER, clock_offset_ms=0)
+        archived.archive.add_snapshot(cut, "own", WRITER, {1: 0})
     assert archived.archive.snapshots() == []
 
 
@@ -109,3 +109,9 @@ def test_runs_equal_a_set(added):
     assert runs.last == max(indices, default=0)
     for index in range(40):
         assert runs.reach(index) == next(at for at in range(index, 50) if at + 1 not in indices)
+
+
+def test_header_may_end_anywhere_in_a_sector():
+    for terms in range(30, 60):
+        contents = CONTENTS._replace(clock_offsets=dict.fromkeys(range(terms), 2**40))
+        assert decode_piece(encode_piece(contents), PIECE, "there") == contents

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.archive.histories import CLOCK_OFFSET_MS, Archived, history_of
+from tests.archive.histories import CLOCK_OFFSETS, Archived, history_of
 
 from quorate.archive.errors import LaterReleaseError, NoSuchMomentError
 from quorate.archive.moments import LATEST, Moment, replay_moment
@@ -92,7 +92,7 @@ def test_date_gives_the_last_entry_that_is_not_later(level):
     archived = Archived(level, pieces=in_tens(history.last), snapshots=range(5, history.last, 20))
     replay, last_at = Replay(), {}
     for entry in history.entries:
-        replay.apply(entry, replay.date_of(entry, CLOCK_OFFSET_MS), "the log")
+        replay.apply(entry, replay.date_of(entry, CLOCK_OFFSETS), "the log")
         last_at[replay.date_ms] = entry.index
         assert replay.state.level == 1 or replay.date_ms == replay.state.date_ms
     dates = list(last_at)
@@ -136,9 +136,9 @@ def test_objects_of_another_cluster_are_noticed():
     archived = Archived(pieces=[(1, 10)])
     entries = archived.history.entries
     other = (*entries[7:9], msgspec.structs.replace(entries[9], term=9), *entries[10:12])
-    archived.archive.add_piece(PieceContents(other, 0), "ffffffff")
+    archived.archive.add_piece(PieceContents(other, {1: 0}), "ffffffff")
     snapshot = history_of(4).snapshot(5)
-    archived.archive.add_snapshot(snapshot, "other", "ffffffff", clock_offset_ms=0)
+    archived.archive.add_snapshot(snapshot, "other", "ffffffff", {1: 0})
     reader = archived.reader()
     verify_archive(reader)
     assert "differs from the state that the log before it gives" in reader.damage[0]
@@ -148,7 +148,7 @@ def test_objects_of_another_cluster_are_noticed():
 def test_later_level_needs_a_later_release():
     archived = Archived(pieces=[(1, 1)])
     entry = Entry(2, 1, 10**9, EntryKind.LEVEL, encode_level(LevelChange(99, 0)))
-    archived.archive.add_piece(PieceContents((entry,), 0), "ffffffff")
+    archived.archive.add_piece(PieceContents((entry,), {1: 0}), "ffffffff")
     with pytest.raises(LaterReleaseError):
         replay_moment(archived.reader(), LATEST)
     assert replay_moment(archived.reader(), Moment(index=1)).index == 1
@@ -166,3 +166,15 @@ def test_removing_old_objects_keeps_the_moments_that_are_young_enough():
     assert list(archived.archive.pieces()) == archived.pieces[2:]
     assert restorable(archived, last) == set(range(25, last + 1))
     assert verify_archive(archived.reader()).gaps == []
+
+
+def test_entries_of_level_1_that_are_archived_after_an_outage_keep_their_dates():
+    """The chaos run found them dated too late, by the length of the outage."""
+    archived = Archived()
+    first, before_outage, after_outage = (
+        Entry(index, term, 100 * index, EntryKind.NO_OP) for index, term in ((1, 1), (2, 1), (3, 2))
+    )
+    archived.archive.add_piece(PieceContents((first,), {1: 5000}), "ffffffff")
+    archived.archive.add_piece(PieceContents((before_outage, after_outage), {2: 9000}), "ffffffff")
+    for date_ms, index in ((5199, 1), (5200, 2), (9299, 2), (9300, 3)):
+        assert replay_moment(archived.reader(), Moment(date_ms=date_ms)).index == index

@@ -18,8 +18,8 @@ from tests.storage.backups import state_in, values_in
 from tests.web.site import port_of, running_cluster
 
 from quorate.cli.backup_download import download_backup
-from quorate.cli.backup_file import BackupFile
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.output_file import OutputFile
 from quorate.runtime.access import ANONYMOUS, Access
 from quorate.runtime.local_ports import LOOPBACK, free_ports
 
@@ -89,10 +89,10 @@ def test_link_goes_on_pointing_to_the_backup(server, tmp_path):
 
 def test_file_that_appears_meanwhile_is_kept(tmp_path):
     path = tmp_path / "b.tar"
-    with contextlib.closing(BackupFile(path, may_replace=False)) as file:
+    with contextlib.closing(OutputFile(path, may_replace=False)) as file:
         path.write_bytes(b"of another program")
         with pytest.raises(CommandFailure, match="exists"):
-            file.publish("c", 1)
+            file.publish("c.tar")
     assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"of another program"]
 
 

@@ -110,7 +110,7 @@ def test_damaged_backup_leaves_the_old_file(quorate, backup, tmp_path):
     damaged.write_bytes(data)
     path.write_bytes(b"precious")
     ended = quorate("export", path, "--from", damaged, "--force")
-    assert error_of(ended).startswith(f"{damaged} is damaged")
+    assert error_of(ended).startswith(f"the snapshot in {damaged} is damaged")
     assert path.read_bytes() == b"precious"
     assert sorted(tmp_path.iterdir()) == [damaged, path]
 
@@ -137,7 +137,8 @@ def test_termination_leaves_no_file(tmp_path):
         ("{}/backup.tar", 2, "a backup to read is given with --from"),
         ("--from {}/other --db 16", 2, "--db"),
         ("--from -", 2, "is not a file"),
-        ("--from {}/missing", 1, "cannot read"),
+        ("--from {}/missing", 1, "does not exist"),
+        ("--servers 127.0.0.1:1 --at 5", 2, "give that with --from"),
         ("--from {}/other", 1, "is no backup of Quorate"),
         ("{}/missing/data.jsonl --from {}/other", 1, "there is no folder"),
     ],

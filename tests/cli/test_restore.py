@@ -149,3 +149,9 @@ def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_p
             assert isinstance(refusal, ErrorReply)
             assert refusal.code == "SESSIONEXPIRED"
         assert not isinstance(new.call("AUTH", "ann", "secret"), ErrorReply)
+
+
+@pytest.mark.processes
+def test_export_takes_a_moment_of_an_archive(quorate, archive):
+    ended = quorate("export", "--from", archive, "--at=4", "--match=a")
+    assert b'{"db":0,"key":"a","type":"string","value":"2"}' in ended.stdout.splitlines()

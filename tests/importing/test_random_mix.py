@@ -15,7 +15,8 @@ def cluster(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_diskless", "seed"), [("debian", "no", 1), ("redis", "yes", 2), ("valkey", "yes", 3)]
+    ("kind", "is_diskless", "seed"),
+    [("debian", "no", 1), ("redis", "yes", 2), ("valkey", "yes", 3)],
 )
 def test_both_sides_are_equal_at_the_switch(cluster, kind, is_diskless, seed):
     options = ("--repl-diskless-sync", is_diskless, "--repl-backlog-size", "16mb")

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from quorate.archive import names
+from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
 from quorate.archive.errors import DamageError, reading
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
@@ -84,7 +85,7 @@ class Archive:
         return piece
 
     def add_snapshot(
-        self, file: Readable, location: str, writer: str, *, clock_offset_ms: int
+        self, file: Readable, location: str, writer: str, clock_offsets: ClockOffsets
     ) -> ArchivedSnapshot:
         """Checks a snapshot file of a node, and copies it.
 
@@ -92,15 +93,17 @@ class Archive:
             file: the snapshot.
             location: names it in errors.
             writer: the node; see `names`.
-            clock_offset_ms: see `PieceContents`.
+            clock_offsets: of that node, for level 1.
         """
         with reading(location):
             sections = read_sections(file, location)
             head = decode_section(next(sections, b"")).head
             for _ in sections:
                 pass
-        date_ms = head.time_ms + (clock_offset_ms if head.level == 1 else head.date_offset_ms)
-        snapshot = ArchivedSnapshot(head.last_applied, date_ms, writer, file.size)
+        offset_ms = head.date_offset_ms
+        if head.level == 1:
+            offset_ms = nearest_offset_ms(clock_offsets, head.last_applied_term)
+        snapshot = ArchivedSnapshot(head.last_applied, head.time_ms + offset_ms, writer, file.size)
         self._store.put(self._folder + snapshot.name, file)
         return snapshot
 

@@ -1,29 +1,49 @@
-"""Dates for the entries of level 1, which carry only cluster time."""
+"""Dates for the entries of level 1, which carry only cluster time.
+
+Cluster time stands still between two terms, for an outage of any length, but never within one. So
+one offset from the wall clock holds for a whole term.
+"""
+
+from collections.abc import Mapping
 
 from quorate.raft.server_state import ServerState
 
+ClockOffsets = Mapping[int, int]
+"""The wall clock minus cluster time in milliseconds, for at least one term."""
 
-class ClockOffset:
-    """Compares a node's wall clock with cluster time.
+MAX_TERMS = 100
+"""How many offsets a node remembers for entries that are not archived yet."""
 
-    Attributes:
-        offset_ms: the wall clock minus cluster time, as of the last `measure`.
-    """
+
+def nearest_offset_ms(offsets: ClockOffsets, term: int) -> int:
+    """Returns the offset of a term; if that was not measured, of the next one that was."""
+    return offsets[min((each for each in offsets if each >= term), default=max(offsets))]
+
+
+class ClockComparison:
+    """Compares a node's wall clock with cluster time."""
 
     def __init__(self, raft: ServerState) -> None:
         self._raft = raft
-        self._term: int | None = None
-        self.offset_ms = 0
+        self._offsets: dict[int, int] = {}
+        self._guess_ms = 0
 
     def measure(self, now: int, date_ms: int) -> None:
         """Takes in what the wall clock shows."""
-        raft = self._raft
+        raft, term = self._raft, self._raft.last_term
+        self._guess_ms = date_ms - raft.last_time_ms
+        if raft.leader is None or term != raft.current_term:
+            return
         if time_ms := raft.time_ms(now):
-            self.offset_ms = date_ms - time_ms
+            self._offsets[term] = date_ms - time_ms
         else:
             # A leader of the first release does not tell the time. Its last entry was made some
-            # time ago, and within a term cluster time never stands still: so the least is best.
-            at_most_ms = date_ms - raft.last_time_ms
-            is_same_term = self._term == raft.last_term
-            self.offset_ms = min(self.offset_ms, at_most_ms) if is_same_term else at_most_ms
-        self._term = raft.last_term
+            # time ago, so the least guess is the best.
+            self._offsets[term] = min(self._guess_ms, self._offsets.get(term, self._guess_ms))
+        if len(self._offsets) > MAX_TERMS:
+            del self._offsets[min(self._offsets)]
+
+    def offsets(self, *, first_term: int = 0) -> ClockOffsets:
+        """Returns the offsets from a term on; without any, a guess for a later term."""
+        known = {term: offset for term, offset in self._offsets.items() if term >= first_term}
+        return known or {self._raft.current_term + 1: self._guess_ms}

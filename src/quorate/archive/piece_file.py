@@ -1,12 +1,13 @@
 """A piece of the log as bytes: two frames (`storage.frames`), each with MessagePack in it.
 
-The first has the version of the format and the clock offset, the second the entries.
+The first has the version of the format and the clock offsets, the second the entries.
 """
 
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import msgspec
 
+from quorate.archive.clock_offset import ClockOffsets
 from quorate.archive.errors import DamageError, LaterReleaseError, reading
 from quorate.archive.names import Piece
 from quorate.raft.entry import Entry
@@ -22,23 +23,25 @@ class PieceContents(NamedTuple):
 
     Attributes:
         entries: at least one.
-        clock_offset_ms: the writer's wall clock minus cluster time. It dates the entries of level
-            1, which has no dates of its own.
+        clock_offsets: of the writer; they date the entries of level 1.
     """
 
     entries: tuple[Entry, ...]
-    clock_offset_ms: int
+    clock_offsets: ClockOffsets
 
 
-class _Header(msgspec.Struct, array_like=True):
+class _Version(msgspec.Struct, array_like=True):
     format_version: int
-    clock_offset_ms: int = 0
+
+
+class _Header(_Version):
+    clock_offsets: Annotated[dict[int, int], msgspec.Meta(min_length=1)]
 
 
 def encode_piece(contents: PieceContents) -> bytes:
-    header = msgspec.msgpack.encode(_Header(FORMAT_VERSION, contents.clock_offset_ms))
+    header = msgspec.msgpack.encode(_Header(FORMAT_VERSION, dict(contents.clock_offsets)))
     first = encode_frame(header, sequence=1, offset=0)
-    assert frame_offset(len(first)) == len(first)
+    first = first.ljust(frame_offset(len(first)), b"\0")
     entries = msgspec.msgpack.encode(contents.entries)
     return first + encode_frame(entries, sequence=2, offset=len(first))
 
@@ -52,9 +55,9 @@ def decode_piece(data: bytes, piece: Piece, location: str) -> PieceContents:
     """
     with reading(location):
         first = _frame(data, 0, 1)
-        header = msgspec.msgpack.decode(first.contents, type=_Header)
-        if header.format_version != FORMAT_VERSION:
+        if msgspec.msgpack.decode(first.contents, type=_Version).format_version != FORMAT_VERSION:
             raise LaterReleaseError(location)
+        header = msgspec.msgpack.decode(first.contents, type=_Header)
         second = _frame(data, first.end, 2)
         entries = msgspec.msgpack.decode(second.contents, type=tuple[Entry, ...])
     is_as_named = len(entries) == piece.last - piece.first + 1 and all(
@@ -62,7 +65,7 @@ def decode_piece(data: bytes, piece: Piece, location: str) -> PieceContents:
     )
     if second.end != len(data) or not is_as_named:
         raise DamageError(f"{location} is damaged: it does not hold what its name says")
-    return PieceContents(entries, header.clock_offset_ms)
+    return PieceContents(entries, header.clock_offsets)
 
 
 def _frame(data: bytes, end: int, sequence: int) -> Frame:

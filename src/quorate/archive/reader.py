@@ -45,24 +45,18 @@ class ArchiveReader:
     Args:
         archive: see below.
         read_all: reads pieces.
-        on_progress: called with a short text on what is being read.
 
     Attributes:
         archive: to be read.
         damage: a text on each damaged object that was met.
+        on_progress: is called with a short text on what is being read.
     """
 
-    def __init__(
-        self,
-        archive: Archive,
-        *,
-        read_all: ReadAll = _one_by_one,
-        on_progress: Callable[[str], None] = lambda _text: None,
-    ) -> None:
+    def __init__(self, archive: Archive, *, read_all: ReadAll = _one_by_one) -> None:
         self.archive = archive
         self.damage: list[str] = []
         self._read_all = read_all
-        self._on_progress = on_progress
+        self.on_progress: Callable[[str], None] = lambda _text: None
 
     def stretch(self, *, after: int, until: int | None) -> Stretch:
         """Lists the log after an index, at least up to another one; None for all of it."""
@@ -77,7 +71,7 @@ class ArchiveReader:
 
     def load(self, snapshot: ArchivedSnapshot) -> Replay | None:
         """Reads a snapshot; None if it is damaged."""
-        self._on_progress(f"reading the snapshot of index {snapshot.last}")
+        self.on_progress(f"reading the snapshot of index {snapshot.last}")
         location = self.archive.location_of(snapshot)
         try:
             with self.archive.open_snapshot(snapshot) as file:
@@ -143,10 +137,10 @@ class ArchiveReader:
         self, replay: Replay, piece: Piece, contents: PieceContents, last: int, until_ms: int | None
     ) -> bool:
         """Applies the entries up to `last`; returns whether one was later than `until_ms`."""
-        self._on_progress(f"replaying the log at index {replay.index}")
+        self.on_progress(f"replaying the log at index {replay.index}")
         location = self.archive.location_of(piece)
         for entry in contents.entries[replay.index + 1 - piece.first : last + 1 - piece.first]:
-            date_ms = replay.date_of(entry, contents.clock_offset_ms)
+            date_ms = replay.date_of(entry, contents.clock_offsets)
             if until_ms is not None and date_ms > until_ms:
                 return True
             try:

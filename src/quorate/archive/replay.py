@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Self, cast
 
+from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
 from quorate.archive.errors import DamageError, LaterReleaseError, reading
 from quorate.archive.names import format_date
 from quorate.kv.keys import INTERNAL
@@ -85,12 +86,15 @@ class Replay:
         databases = cast(list[tuple[int, int, int]], self.state.query(_KEYSPACE))
         return sum(keys for keys, _, _ in databases)
 
-    def date_of(self, entry: Entry, clock_offset_ms: int) -> int:
-        """Returns the date of the next entry; see `PieceContents` for the offset."""
+    def date_of(self, entry: Entry, clock_offsets: ClockOffsets) -> int:
+        """Returns the date of the next entry; `clock_offsets` are those of its piece."""
         date_ms = self.state.date_of(entry)
-        if date_ms is None:
-            return max(self.date_ms or 0, entry.time_ms + clock_offset_ms)
-        return date_ms
+        if date_ms is not None:
+            return date_ms
+        is_same_term = entry.term == self.state.last_applied_term
+        if entry.term not in clock_offsets and is_same_term and self.date_ms is not None:
+            return self.date_ms + entry.time_ms - self.state.time_ms  # archived after a restart
+        return max(self.date_ms or 0, entry.time_ms + nearest_offset_ms(clock_offsets, entry.term))
 
     def apply(self, entry: Entry, date_ms: int, location: str) -> None:
         """Applies the next entry, which has this date and comes from `location`.
@@ -99,7 +103,7 @@ class Replay:
             DamageError: it belongs to another history. Nothing was changed.
             LaterReleaseError: it sets a level that this release does not know.
         """
-        if entry.time_ms < self.state.time_ms:
+        if entry.time_ms < self.state.time_ms or entry.term < self.state.last_applied_term:
             raise DamageError(f"{location} does not continue the entries before it")
         if entry.kind is EntryKind.LEVEL and decode_level(entry.data).level > LEVELS.highest:
             raise LaterReleaseError(location)

@@ -123,6 +123,11 @@ class ArchiveView:
         """The latest moment that can be restored; 0 if there is none."""
         return self._runs.reach(self._snapshot_index)
 
+    @property
+    def last_index(self) -> int:
+        """The latest entry in any object; 0 if there is none."""
+        return max(self._runs.last, self._snapshot_index)
+
     def is_of_another_cluster(self, writers: Collection[str]) -> bool:
         """Whether its latest object is from none of these nodes."""
         piece, snapshot = self.last_piece, self.snapshot

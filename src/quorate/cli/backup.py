@@ -1,9 +1,6 @@
 """`quorate backup`: saves one consistent state of a running cluster in a file."""
 
-import contextlib
 import re
-import signal
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -11,6 +8,7 @@ import click
 from quorate.cli.backup_download import download_backup
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.formatting import format_bytes
+from quorate.cli.interruption import interrupted_by_signals
 from quorate.cli.parameters import Seconds
 from quorate.runtime.access import Access
 
@@ -67,21 +65,9 @@ def backup(
 
     To be able to restore any moment, archive continuously with `quorate serve --archive`.
     """
-    with _interrupted_by(signal.SIGTERM), _interrupted_by(signal.SIGHUP):
+    with interrupted_by_signals():
         saved = download_backup(servers, access, file, timeout_s=timeout, may_replace=force)
     click.echo(
         f"{click.format_filename(saved.path)}: cluster {saved.cluster_id} up to index "
         f"{saved.last_index}, {format_bytes(saved.size)}, from {saved.server}, checked"
     )
-
-
-@contextlib.contextmanager
-def _interrupted_by(number: signal.Signals) -> Iterator[None]:
-    """Lets a signal act as Ctrl-C, so that the unfinished file is removed; not under `nohup`."""
-    before = signal.getsignal(number)
-    if before == signal.SIG_DFL:
-        signal.signal(number, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(number, before)

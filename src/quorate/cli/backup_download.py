@@ -10,11 +10,11 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from quorate.cli.backup_file import BackupFile
-from quorate.cli.backup_progress import ProgressLine
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import format_bytes, format_share
+from quorate.cli.output_file import OutputFile
+from quorate.cli.progress_line import ProgressLine
 from quorate.cli.survey import Answer, ask_each, common_cluster, statuses_in
 from quorate.node.backups import TAKING
 from quorate.node.status import NodeStatus
@@ -34,6 +34,7 @@ from quorate.runtime.backup_client import (
     prepare_backup,
 )
 from quorate.runtime.clock import monotonic_us
+from quorate.storage.backup import cluster_in_file_name
 from quorate.storage.backup_reader import NoBackupError, check_backup
 from quorate.storage.errors import UnsupportedFormatError
 from quorate.wire.errors import ProtocolError
@@ -108,7 +109,7 @@ def download_backup(
         CommandFailure: no node has given a backup, or it cannot be written.
     """
     with (
-        contextlib.closing(BackupFile(path, may_replace=may_replace)) as file,
+        contextlib.closing(OutputFile(path, may_replace=may_replace)) as file,
         contextlib.closing(ProgressLine()) as line,
     ):
         line.show("asking the nodes")
@@ -174,7 +175,7 @@ class _Attempts:
     """Downloads into one file, each time from its beginning."""
 
     def __init__(
-        self, access: Access, file: BackupFile, line: ProgressLine, timeout_s: float
+        self, access: Access, file: OutputFile, line: ProgressLine, timeout_s: float
     ) -> None:
         self._access = access
         self._file = file
@@ -195,7 +196,9 @@ class _Attempts:
         except _AttemptError as error:
             self._line.show(str(error))
             raise
-        path = self._file.publish(cluster_id, covered.index)
+        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        name = f"{cluster_in_file_name(cluster_id)}-{date}-index-{covered.index}.tar"
+        path = self._file.publish(name)
         return SavedBackup(path, cluster_id, covered.index, size, server)
 
     async def _download(self, server: str) -> int:

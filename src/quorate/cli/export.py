@@ -1,8 +1,7 @@
-"""`quorate export`: writes one consistent state of a cluster, or a backup, as JSON Lines."""
+"""`quorate export`: writes a state of a cluster, a backup or an archive as JSON Lines."""
 
 import contextlib
 import os
-import signal
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -10,11 +9,14 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from quorate.cli.backup_progress import ProgressLine
+from quorate.archive.moments import Moment
 from quorate.cli.cluster_options import optional_cluster_options
 from quorate.cli.export_output import is_stream, open_output, problem_with_name
-from quorate.cli.export_source import records_of_backup, records_of_cluster
+from quorate.cli.export_source import records_of_cluster, records_of_source
+from quorate.cli.interruption import interrupted_by_signals
 from quorate.cli.parameters import Seconds, WholeNumber
+from quorate.cli.progress_line import ProgressLine
+from quorate.cli.sources import MomentType
 from quorate.kv.glob import glob_matches
 from quorate.kv.keyspace import DATABASES
 from quorate.runtime.access import Access
@@ -36,9 +38,14 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 @click.option(
     "--from",
     "source",
-    metavar="BACKUP",
-    type=click.Path(path_type=Path, readable=False),
-    help="Export this file of `quorate backup` in place of a running cluster.",
+    metavar="BACKUP|ARCHIVE",
+    help="Export a file of `quorate backup`, or an archive, in place of a running cluster.",
+)
+@click.option(
+    "--at",
+    "moment",
+    type=MomentType(),
+    help="The moment of an archive, as for `quorate restore`. By default the latest one.",
 )
 @click.option(
     "--db",
@@ -67,7 +74,8 @@ def export(
     file: Path | None,
     servers: tuple[str, ...],
     access: Access,
-    source: Path | None,
+    source: str | None,
+    moment: Moment | None,
     databases: tuple[int, ...],
     patterns: tuple[str, ...],
     timeout: float,
@@ -81,18 +89,16 @@ def export(
 
     Users and sessions are not exported: `quorate backup` keeps those.
     """
-    _check_source(file, servers, source)
-    for number in (signal.SIGTERM, signal.SIGHUP):  # as Ctrl-C, which removes unfinished files
-        if signal.getsignal(number) == signal.SIG_DFL:
-            signal.signal(number, signal.default_int_handler)
+    _check_source(file, servers, source, moment)
     has_summary = not is_stream(file)
     counts: Counter[str] = Counter()
     with (
+        interrupted_by_signals(),
         open_output(file, may_replace=force) as write,
         (
             records_of_cluster(servers, access, timeout_s=timeout)
             if source is None
-            else records_of_backup(source)
+            else records_of_source(source, moment)
         ) as records,
     ):
         chosen = _chosen(records, databases, patterns) if databases or patterns else records
@@ -104,13 +110,17 @@ def export(
     click.echo(f"{click.format_filename(str(file))}: {_summary(counts)}; no users or sessions")
 
 
-def _check_source(file: Path | None, servers: tuple[str, ...], source: Path | None) -> None:
+def _check_source(
+    file: Path | None, servers: tuple[str, ...], source: str | None, moment: Moment | None
+) -> None:
     if source is None:
+        if moment is not None:
+            raise click.UsageError("--at is a moment of an archive: give that with --from")
         if not servers:
             raise click.UsageError("give --servers for a running cluster, or --from for a backup")
     elif click.get_current_context().get_parameter_source("servers") is ParameterSource.COMMANDLINE:
         raise click.UsageError("give either --servers or --from")
-    elif file is not None and file.exists() and source.exists() and file.samefile(source):
+    elif file is not None and file.exists() and Path(source).exists() and file.samefile(source):
         raise click.UsageError("FILE is the backup itself: give another name")
 
 

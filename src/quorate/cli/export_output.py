@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from quorate.cli.backup_file import BackupFile
+from quorate.cli.output_file import OutputFile
 
 _BLOCK_BYTES = 64 * 1024
 _GZIP_FORMAT = 16 + zlib.MAX_WBITS
@@ -58,9 +58,9 @@ def open_output(
         with path.open("wb") as stream:
             yield partial(_write, partial(_send, stream), is_compressed=is_compressed)
         return
-    with contextlib.closing(BackupFile(path, may_replace=may_replace)) as file:
+    with contextlib.closing(OutputFile(path, may_replace=may_replace)) as file:
         yield partial(_write, file.append, is_compressed=is_compressed)
-        file.publish(cluster_id="", index=0)  # only a name in a folder would be made of these
+        file.publish()
 
 
 def _send(stream: BinaryIO, block: bytes) -> None:

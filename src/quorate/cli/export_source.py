@@ -5,14 +5,12 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from quorate.archive.errors import reading
+from quorate.archive.moments import Moment
 from quorate.cli.backup_download import download_backup
-from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.errors import CommandFailure
+from quorate.cli.sources import BackupSource, open_source, replay_source
 from quorate.runtime.access import Access
-from quorate.runtime.local_file import open_local_file
-from quorate.runtime.system_errors import explained
-from quorate.storage.backup_reader import NoBackupError, read_backup
-from quorate.storage.disk import Readable
-from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.records import Record, SourceError
 from quorate.transfer.snapshot import records_of
@@ -28,47 +26,24 @@ def records_of_cluster(
         with tempfile.TemporaryDirectory(prefix="quorate-export-") as folder:
             path = Path(folder) / "backup.tar"
             download_backup(servers, access, path, timeout_s=timeout_s)
-            records = stack.enter_context(_opened(path, "the cluster's backup"))
+            records = stack.enter_context(records_of_source(str(path), None))
         yield records
 
 
-def records_of_backup(path: Path) -> contextlib.AbstractContextManager[Iterator[Record]]:
-    """Opens a backup, and gives its records."""
-    if str(path) == "-" or (path.exists() and not path.is_file()):
-        raise CommandFailure(
-            f"--from {path} is not a file: give a file of `quorate backup`", ExitStatus.USAGE
-        )
-    return _opened(path, str(path))
-
-
 @contextlib.contextmanager
-def _opened(path: Path, location: str) -> Iterator[Iterator[Record]]:
-    with contextlib.ExitStack() as stack:
-        with _explained_errors(location):
-            snapshot = read_backup(stack.enter_context(open_local_file(path)), location).snapshot
-        yield _records(snapshot, location)
+def records_of_source(source: str, moment: Moment | None) -> Iterator[Iterator[Record]]:
+    """Gives the records of a backup, or of a moment in an archive."""
+    with open_source(source) as opened:
+        if isinstance(opened, BackupSource) and moment is None:
+            sections = _sections(opened)  # without the whole state in memory
+        else:
+            sections = replay_source(opened, moment).state.snapshot()
+        try:
+            yield records_of(sections)
+        except SourceError as error:
+            raise CommandFailure(f"{source}: {error}") from error
 
 
-def _records(snapshot: Readable, location: str) -> Iterator[Record]:
-    with _explained_errors(location):
-        yield from records_of(read_sections(snapshot, location))
-
-
-@contextlib.contextmanager
-def _explained_errors(location: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise CommandFailure(f"cannot read {location}: {explained(error)}") from error
-    except NoBackupError as error:
-        raise CommandFailure(str(error)) from error
-    except CorruptionError as error:
-        raise CommandFailure(
-            f"{location} is damaged ({error.reason}): copy it again, or take another backup"
-        ) from error
-    except UnsupportedFormatError as error:
-        raise CommandFailure(
-            f"a later release has written {location}: use the `quorate` command of that release"
-        ) from error
-    except SourceError as error:
-        raise CommandFailure(f"{location}: {error}") from error
+def _sections(backup: BackupSource) -> Iterator[bytes]:
+    with reading(backup.snapshot_location):
+        yield from read_sections(backup.snapshot, backup.snapshot_location)

@@ -10,6 +10,7 @@ from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.interruption import interrupted_by_signals
 from quorate.cli.new_cluster import print_next_steps, read_new_cluster
 from quorate.cli.parameters import Directory, NodeNumber
 from quorate.cli.sources import (
@@ -68,7 +69,7 @@ def restore(
     assert client_address is not None
     assert peer_address is not None
     member = Member(NodeId(node), peer_address, client_address, secrets.token_hex(16))
-    with open_source(source) as opened:
+    with interrupted_by_signals(), open_source(source) as opened:
         old_id = cluster_id_of(opened)
         if cluster_id == old_id:
             raise CommandFailure(

@@ -25,7 +25,7 @@ from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.access import read_password
-from quorate.runtime.archiver import ArchiveSettings
+from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.directory_names import directory_name_problem
 from quorate.runtime.server import ServerConfig
 from quorate.runtime.stores.location import open_store

@@ -2,8 +2,7 @@
 
 import contextlib
 import re
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -12,21 +11,20 @@ from typing import Any
 import click
 
 from quorate.archive.archive import find_archive
-from quorate.archive.errors import reading
+from quorate.archive.errors import DamageError, reading
 from quorate.archive.moments import LATEST, Moment, replay_moment
 from quorate.archive.names import milliseconds_of
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.progress_line import ProgressLine
 from quorate.runtime.background import map_ahead
 from quorate.runtime.local_file import open_local_file
 from quorate.runtime.stores.location import open_store
 from quorate.storage.backup_reader import read_backup
 from quorate.storage.disk import Readable
 from quorate.storage.errors import StorageError
-
-_CLEAR_LINE = "\r\x1b[K"
 
 
 class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
@@ -66,6 +64,10 @@ class BackupSource:
     cluster_id: str
     snapshot: Readable
 
+    @property
+    def snapshot_location(self) -> str:
+        return f"the snapshot in {self.location}"
+
 
 @contextlib.contextmanager
 def open_source(source: str) -> Iterator[BackupSource | ArchiveReader]:
@@ -77,20 +79,35 @@ def open_source(source: str) -> Iterator[BackupSource | ArchiveReader]:
                     contents = read_backup(file, source)
                 yield BackupSource(source, *contents)
         else:
-            with _progress_line() as show:
-                yield _open_archive(source, show)
+            yield _open_archive(source)
+    except DamageError as error:
+        advice = ". Copy it again, or take another backup" if Path(source).is_file() else ""
+        raise CommandFailure(f"{error}{advice}") from error
     except (ArchiveError, StorageError) as error:
         raise CommandFailure(str(error)) from error
 
 
-def _open_archive(source: str, show: Callable[[str], None]) -> ArchiveReader:
+def _open_archive(source: str) -> ArchiveReader:
     try:
         store = open_store(source)
     except ValueError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
-    if "://" not in source and not Path(source).exists():
+    if "://" not in source and not Path(source).is_dir():
+        if source == "-" or Path(source).exists():
+            text = f"{source} is not a file: save the backup in one, and give its name"
+            raise CommandFailure(text, ExitStatus.USAGE)
         raise CommandFailure(f"{source} does not exist: give a backup file, or an archive")
-    return ArchiveReader(find_archive(store), read_all=map_ahead, on_progress=show)
+    if "://" in source and source.lower().endswith(".tar"):
+        raise CommandFailure("a backup has to be a local file: download it", ExitStatus.USAGE)
+    return ArchiveReader(find_archive(store), read_all=map_ahead)
+
+
+@contextlib.contextmanager
+def showing_progress(reader: ArchiveReader) -> Iterator[None]:
+    """Shows on a terminal what is being read."""
+    with contextlib.closing(ProgressLine()) as line:
+        reader.on_progress = line.update
+        yield
 
 
 def cluster_id_of(source: BackupSource | ArchiveReader) -> str:
@@ -100,14 +117,15 @@ def cluster_id_of(source: BackupSource | ArchiveReader) -> str:
 def replay_source(source: BackupSource | ArchiveReader, moment: Moment | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
     if isinstance(source, BackupSource):
-        replay = Replay.of_snapshot(source.snapshot, f"the snapshot in {source.location}")
+        replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
         if moment not in {None, Moment(index=replay.index)}:
             raise CommandFailure(
                 f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
                 "Any moment can be restored from an archive (`quorate serve --archive`)"
             )
         return replay
-    replay = replay_moment(source, moment or LATEST)
+    with showing_progress(source):
+        replay = replay_moment(source, moment or LATEST)
     for text in source.damage:
         click.echo(f"quorate: warning: {text}. Other files had the same data", err=True)
     return replay
@@ -119,17 +137,3 @@ def describe_state(replay: Replay) -> list[str]:
         f"data: {keys:,} {'key' if keys == 1 else 'keys'} at level {replay.state.level}",
         f"digest: {replay.machine.digest().hex()}",
     ]
-
-
-@contextlib.contextmanager
-def _progress_line() -> Iterator[Callable[[str], None]]:
-    """Shows on a terminal what is being read, and leaves the cursor at the line's beginning."""
-
-    def show(text: str) -> None:
-        if sys.stderr.isatty():
-            click.echo(f"{_CLEAR_LINE}{text}\r", nl=False, err=True)
-
-    try:
-        yield show
-    finally:
-        show("")

@@ -11,7 +11,14 @@ from quorate.archive.reader import ArchiveReader
 from quorate.archive.verification import Findings, verify_archive
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import format_bytes
-from quorate.cli.sources import BackupSource, MomentType, describe_state, open_source, replay_source
+from quorate.cli.sources import (
+    BackupSource,
+    MomentType,
+    describe_state,
+    open_source,
+    replay_source,
+    showing_progress,
+)
 
 
 @click.command()
@@ -36,7 +43,8 @@ def verify(source: str, since: Moment | None) -> None:
             lines = [f"backup of cluster {opened.cluster_id}: {replay.position}"]
             lines += describe_state(replay)
         else:
-            findings = verify_archive(opened, since=since)
+            with showing_progress(opened):
+                findings = verify_archive(opened, since=since)
             lines, problem = list(_report(opened, findings)), _problem(opened, findings)
     click.echo("\n".join(lines))
     if problem:

@@ -129,6 +129,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return self._last_applied
 
     @property
+    def last_applied_term(self) -> int:
+        """The term of that entry."""
+        return self._last_applied_term
+
+    @property
     def sessions(self) -> int:
         """How many sessions there are."""
         return len(self._sessions)

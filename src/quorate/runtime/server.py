@@ -24,7 +24,8 @@ from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
-from quorate.runtime.archiver import Archiver, ArchiveSettings
+from quorate.runtime.archiving.archiver import Archiver
+from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.ask import AccessRefusedError
 from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol

@@ -1,10 +1,9 @@
-"""The file of `quorate backup`: it gets its name only when it is whole, checked and durable."""
+"""A file of `quorate backup` or `export`: it gets its name only when it is whole and durable."""
 
 import contextlib
 import errno
 import os
 import tempfile
-import time
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
@@ -12,14 +11,13 @@ from pathlib import Path
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.runtime.local_file import LocalFile
 from quorate.runtime.system_errors import explained
-from quorate.storage.backup import cluster_in_file_name
 
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
 """What file systems without hard links answer."""
 
 
-class BackupFile:
-    """A temporary file beside the place of a backup, which only its owner can read.
+class OutputFile:
+    """A temporary file beside the place of the final one, which only its owner can read.
 
     Everything raises `CommandFailure` if the place cannot be used.
 
@@ -60,13 +58,17 @@ class BackupFile:
         with self._explained_errors():
             yield LocalFile(self._descriptor)
 
-    def publish(self, cluster_id: str, index: int) -> Path:
-        """Makes the file durable under its name, and returns its path."""
+    def publish(self, name_in_folder: str = "") -> Path:
+        """Makes the file durable under its name, and returns its path.
+
+        Args:
+            name_in_folder: if a folder was given. It gets a number if the name is taken.
+        """
         with self._explained_errors():
             os.fsync(self._descriptor)
             path = self._given
             if self._is_folder:
-                path /= self._name_in_folder(cluster_id, index)
+                path /= self._rename_in_folder(Path(name_in_folder))
             elif self._may_replace:
                 self._temporary.replace(self._target)
             elif not self._rename_if_free(self._target):
@@ -82,10 +84,8 @@ class BackupFile:
             finally:
                 self._temporary.unlink(missing_ok=True)
 
-    def _name_in_folder(self, cluster_id: str, index: int) -> str:
-        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        stem = f"{cluster_in_file_name(cluster_id)}-{date}-index-{index}"
-        names = (f"{stem}.tar" if number == 1 else f"{stem}-{number}.tar" for number in count(1))
+    def _rename_in_folder(self, wanted: Path) -> Path:
+        names = (wanted if n == 1 else wanted.with_stem(f"{wanted.stem}-{n}") for n in count(1))
         return next(name for name in names if self._rename_if_free(self._folder / name))
 
     def _rename_if_free(self, path: Path) -> bool:

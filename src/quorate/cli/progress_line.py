@@ -1,4 +1,4 @@
-"""One line on a terminal that tells how far a backup has come."""
+"""One line on a terminal that tells how far a command has come."""
 
 import os
 import sys

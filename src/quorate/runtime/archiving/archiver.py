@@ -1,0 +1,148 @@
+"""Decides when a node lists and writes the archive.
+
+One node *writes*, once a second. The others *stand by*: they list the archive every few seconds,
+and begin to write if it still lacks entries that they had before the wait. A writer that finds
+pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed, and
+the leader may be of a release that knows no archive.
+"""
+
+import asyncio
+import contextlib
+import logging
+
+from quorate.archive.archive import Archive
+from quorate.node.node import Node
+from quorate.node.status import ArchiveStatus
+from quorate.runtime.archiving.attempts import Attempts
+from quorate.runtime.archiving.log_copier import LogCopier
+from quorate.runtime.archiving.settings import (
+    FINAL_WRITE_TIMEOUT_S,
+    IDLE_LISTING_S,
+    STANDBY_S,
+    WRITE_S,
+    WRITER_LISTING_S,
+    ArchiveSettings,
+)
+from quorate.runtime.archiving.snapshot_copier import SnapshotCopier
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.process_setup import report_failure
+from quorate.storage.store import Store
+
+log = logging.getLogger("quorate")
+
+_POLL_S = 0.1
+
+
+class Archiver:
+    """Keeps the archive up to date with one node, between `start` and `stop`.
+
+    Args:
+        settings: of the archive.
+        node: its log is read and held.
+        store: its data directory.
+    """
+
+    def __init__(self, settings: ArchiveSettings, node: Node, store: Store) -> None:
+        self._raft = node.raft
+        self._data_id = store.identity.data_id
+        archive = Archive(settings.store, store.identity.cluster_id)
+        self._log = LogCopier(archive, node, self._data_id)
+        self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
+        self._rounds = Attempts("archive its log")
+        # Nodes that stand by wait for different times, so that only one takes over.
+        self._patience_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
+        self._listed_at_s = self._complete_at_s = _now_s()
+        self._task: asyncio.Task[None]
+        node.overview.describe_archive = self._status
+
+    def start(self) -> None:
+        log.info("it archives to %s", self._log.archive.location)
+        self._task = asyncio.create_task(self._run())
+        self._task.add_done_callback(report_failure)
+
+    async def stop(self, *, writes_rest: bool) -> None:
+        """Ends the work, after a short attempt to archive the last entries if that is wanted."""
+        self._task.cancel()
+        if writes_rest and self._is_member and self._is_behind:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FINAL_WRITE_TIMEOUT_S):
+                    await self._rounds.run(self._last_round())
+            if self._is_behind:
+                restorable = self._log.view.restorable_index
+                log.warning("ending before the archive has the entries after %d", restorable)
+        if self._snapshots.task is not None:
+            self._snapshots.task.cancel()
+
+    def _status(self) -> ArchiveStatus:
+        return ArchiveStatus(
+            location=self._log.archive.location,
+            restorable_index=self._log.view.restorable_index,
+            lag_ms=round((_now_s() - self._complete_at_s) * 1000) if self._is_behind else 0,
+            is_writer=self._log.is_writer,
+            trouble=self._rounds.trouble or self._snapshots.trouble,
+        )
+
+    async def _run(self) -> None:
+        while True:
+            if not self._is_member or not (self._log.has_listed or self._knows_writers):
+                pause_s = _POLL_S
+            elif await self._rounds.run(self._round()):
+                pause_s = WRITE_S
+            else:
+                pause_s = self._patience_s
+            await asyncio.sleep(pause_s)
+
+    async def _round(self) -> None:
+        copier, began_at_s, due = self._log, _now_s(), self._raft.commit_index
+        copier.clock.measure(monotonic_us(), wall_clock_ms())
+        has_work = copier.logged_index < due or copier.is_broken
+        period_s = WRITER_LISTING_S if has_work and copier.is_writer else IDLE_LISTING_S
+        if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
+            await self._list()
+        if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
+            if not copier.logged_index < min(due, copier.view.last_index):
+                # Otherwise the writer has gone on behind entries that it did not have.
+                await asyncio.sleep(self._patience_s)
+                await self._list()
+            if copier.logged_index < due:
+                copier.is_writer = True
+                log.info("this node writes the archive from index %d on", copier.logged_index + 1)
+        await self._write()
+        if copier.view.restorable_index >= due:
+            self._complete_at_s = began_at_s
+
+    async def _last_round(self) -> None:
+        self._log.clock.measure(monotonic_us(), wall_clock_ms())
+        await self._list()
+        self._log.is_writer = True
+        await self._write()
+        if self._log.is_broken and self._snapshots.task is not None:
+            await self._snapshots.task
+
+    async def _list(self) -> None:
+        await self._log.list()
+        self._listed_at_s = _now_s()
+
+    async def _write(self) -> None:
+        await self._snapshots.begin_if_due(_now_s())
+        if self._log.is_writer:
+            await self._log.write()
+
+    @property
+    def _is_behind(self) -> bool:
+        return self._log.view.restorable_index < self._raft.commit_index
+
+    @property
+    def _is_member(self) -> bool:
+        """Whether other nodes can tell this node's objects from those of another cluster."""
+        committed = self._raft.membership.committed
+        return committed is not None and any(m.data_id == self._data_id for m in committed.members)
+
+    @property
+    def _knows_writers(self) -> bool:
+        """Whether this node has heard of the members that have joined while it was down."""
+        return self._raft.has_committed_in_term and self._raft.leader is not None
+
+
+def _now_s() -> float:
+    return monotonic_us() / 1e6

@@ -1,0 +1,102 @@
+"""Lists the archive, adds the committed entries that it lacks, and holds those in the log."""
+
+from functools import partial
+
+from quorate.archive.archive import Archive
+from quorate.archive.clock_offset import ClockComparison
+from quorate.archive.names import writer_of
+from quorate.archive.object_store import ArchiveError
+from quorate.archive.piece_file import PieceContents
+from quorate.archive.view import ArchiveView, Bookmark, list_end
+from quorate.node.node import Node
+from quorate.runtime.background import in_background
+
+PIECE_BYTES = 4 * 1024 * 1024
+PIECE_ENTRIES = 10_000
+"""A piece has no more, unless it is a single entry."""
+
+
+class LogCopier:
+    """Compares the log of one node with the archive. One of its coroutines runs at a time.
+
+    They raise `ArchiveError`.
+
+    Attributes:
+        archive: of the node's cluster.
+        writer: the node, in the names of objects.
+        clock: for the dates of level 1.
+        view: what is known of the archive.
+        is_writer: whether this node writes; `list` clears it if another one does.
+    """
+
+    def __init__(self, archive: Archive, node: Node, data_id: str) -> None:
+        self.archive = archive
+        self.writer = writer_of(data_id)
+        self.clock = ClockComparison(node.raft)
+        self.view = ArchiveView()
+        self.is_writer = False
+        self._replica, self._raft = node.replica, node.raft
+        self._bookmark: Bookmark | None = None
+        self._logged_at_listing = 0
+        self._has_label = False
+
+    @property
+    def has_listed(self) -> bool:
+        return self._bookmark is not None
+
+    @property
+    def logged_index(self) -> int:
+        """Up to where the archive has what it needs of this node's log."""
+        return self.view.logged_index(log_start=self._raft.log_start.index)
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether the archive needs a snapshot; see `ArchiveView.is_broken`."""
+        return self.view.is_broken(log_start=self._raft.log_start.index)
+
+    async def list(self) -> None:
+        """Takes in what other nodes have written."""
+        logged_before = self.logged_index
+        listing = await in_background(
+            partial(list_end, self.archive, self._bookmark, log_start=self._raft.log_start.index)
+        )
+        view = self.view = self.view.with_listing(listing)
+        if view.is_of_another_cluster(self._known_writers):
+            self.view, self._bookmark, self.is_writer = ArchiveView(), None, False
+            raise ArchiveError(
+                f"another cluster with the id {self.archive.cluster_id} has written "
+                f"{self.archive.location}: move that archive away, or give another --archive"
+            )
+        if listing.is_whole:
+            last, self._has_label = view.last_piece, False
+            self.is_writer = self._raft.is_leader if last is None else last.writer == self.writer
+        else:
+            # Of two writers that are equally far, the one with the lesser name goes on.
+            writers = {p.writer for p in listing.pieces if p.last > self._logged_at_listing}
+            if self.logged_index > logged_before or any(each < self.writer for each in writers):
+                self.is_writer = False
+        self._bookmark = view.bookmark(log_start=self._raft.log_start.index)
+        self._logged_at_listing = self.logged_index
+        self._replica.hold_log(after=self.logged_index)
+
+    async def write(self) -> None:
+        """Adds the entries that are committed now."""
+        assert self._bookmark is not None, "a listing comes first"
+        if not self._has_label:
+            await in_background(self.archive.add_label)
+            self._has_label = True
+        goal = self._raft.commit_index
+        while (logged := self.logged_index) < goal:
+            last = min(goal, logged + PIECE_ENTRIES)
+            entries = self._raft.committed_entries(logged + 1, last, PIECE_BYTES)
+            contents = PieceContents(entries, self.clock.offsets(first_term=entries[0].term))
+            piece = await in_background(partial(self.archive.add_piece, contents, self.writer))
+            self.view.add_piece(piece)
+            self._bookmark = self._bookmark.with_written(piece)
+            self._replica.hold_log(after=self.logged_index)
+
+    @property
+    def _known_writers(self) -> set[str]:
+        configuration = self._raft.configuration
+        data_ids = (*(member.data_id for member in configuration.members), *configuration.removed)
+        return set(map(writer_of, data_ids))
