@@ -26,6 +26,7 @@ _COMMANDS = {
     "status": "quorate.cli.status",
     "explain": "quorate.cli.explain",
     "member": "quorate.cli.member",
+    "upgrade": "quorate.cli.upgrade",
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
     "recover": "quorate.cli.recover",

@@ -1,0 +1,192 @@
+"""Chooses the next step of an upgrade, and says whether it is safe now."""
+
+import re
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from quorate.cli.errors import CommandFailure
+from quorate.cli.survey import Survey
+from quorate.cli.upgrade_obstacles import MemberState, describe_trouble, member_states, obstacles
+from quorate.node.status import NodeStatus
+from quorate.runtime.ask import leader_among
+from quorate.wire.announcement import Levels
+
+Step = Literal["restart", "raise-level", "done", "other-release"]
+
+
+class Release(NamedTuple):
+    """The release that the nodes are to get: that of this program."""
+
+    version: str
+    levels: Levels
+
+
+class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
+    """One member, as `quorate upgrade --check` lists it.
+
+    Attributes:
+        id: its number.
+        role: `leader`, `voter` or `learner`.
+        client_address: where clients reach it.
+        version: of its release; None if it has not answered.
+        latest_level: the latest level that it knows; None if it has not answered.
+        release: `earlier`, `this` or `later`, compared with this program; None without an answer.
+        state: `ready`, or what is wrong with it.
+    """
+
+    id: int
+    role: str
+    client_address: str
+    version: str | None
+    latest_level: int | None
+    release: str | None
+    state: str
+
+
+class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+    """The answer of `quorate upgrade --check`.
+
+    Attributes:
+        is_safe: whether the step may be taken now.
+        step: the next one; None if that depends on a member that does not answer. With
+            `other-release`, this program cannot upgrade the cluster.
+        node: the member to restart, if that is the step.
+        obstacles: why the step is not safe.
+        notes: what to know before the step.
+        level: of the cluster; None if no node has answered.
+        members: in the order of their numbers.
+    """
+
+    is_safe: bool
+    step: Step | None
+    node: int | None
+    obstacles: list[str]
+    notes: list[str]
+    level: int | None
+    members: list[MemberReport]
+
+
+def judge(earlier: Survey, later: Survey, release: Release, node: int | None = None) -> Verdict:
+    """Judges the next step, or the restart of one member.
+
+    Args:
+        earlier: a survey a moment before `later`.
+        later: the present state.
+        release: that the nodes are to get.
+        node: the member to restart, whatever release it has; None to choose the step.
+
+    Raises:
+        CommandFailure: the leader knows no member `node`.
+    """
+    leader = leader_among(later.statuses)
+    states = member_states(earlier, later)
+    if node is not None and leader is not None and all(s.member.id != node for s in states):
+        numbers = ", ".join(str(state.member.id) for state in states)
+        raise CommandFailure(f"there is no member {node}: give --node one of {numbers}")
+    members = [_report(state, leader, release) for state in states]
+    # A node that has just started has not read the level yet.
+    level = max((state.status.level for state in states if state.status), default=None)
+    step: Step | None = None
+    notes = []
+    if found := _wrong_release(level, members if node is None else [], release):
+        step, node = "other-release", None
+    elif (node := node or _next_node(members)) is not None:
+        step, found = "restart", obstacles(earlier, later, node)
+        notes = _notes_on_restart(members, node)
+    else:
+        if members and all(member.release == "this" for member in members):
+            step = "done" if level == release.levels.highest else "raise-level"
+        found = obstacles(earlier, later, None) or _unconfirmed(states, later, release)
+    return Verdict(
+        is_safe=not found,
+        step=step,
+        node=node,
+        obstacles=found,
+        notes=notes,
+        level=level,
+        members=members,
+    )
+
+
+def _report(state: MemberState, leader: NodeStatus | None, release: Release) -> MemberReport:
+    member, status = state.member, state.status
+    role = "voter" if member.votes else "learner"
+    return MemberReport(
+        id=member.id,
+        role="leader" if leader is not None and leader.id == member.id else role,
+        client_address=member.client_address,
+        version=None if status is None else status.version,
+        latest_level=None if status is None else status.latest_level,
+        release=None if status is None else _compare(status, release),
+        state=state.trouble or "ready",
+    )
+
+
+def _compare(status: NodeStatus, release: Release) -> str:
+    """The level counts first: many commits have one version."""
+    its = (status.latest_level, _numbers(status.version))
+    own = (release.levels.highest, _numbers(release.version))
+    if its == own:
+        return "this"
+    return "earlier" if its < own else "later"
+
+
+def _numbers(version: str) -> list[int]:
+    """Returns major, minor and patch of a semantic version."""
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)[:3]]
+
+
+def _wrong_release(
+    level: int | None, members: Sequence[MemberReport], release: Release
+) -> list[str]:
+    levels = release.levels
+    if level is not None and not levels.lowest <= level <= levels.highest:
+        remedy = "install a later one" if level > levels.highest else "upgrade to an earlier one"
+        return [
+            f"this release knows {levels}, and cannot open the data of a cluster of level {level}: "
+            f"{remedy}"
+        ]
+    return [
+        f"node {member.id} has a later release than this program: run the check with that release, "
+        "or ask with --node if you are going back"
+        for member in members
+        if member.release == "later"
+    ]
+
+
+def _next_node(members: Sequence[MemberReport]) -> int | None:
+    """The leader comes last, so that the cluster changes its leader only once.
+
+    A voter in trouble comes first: no other can be stopped while that lasts.
+    """
+    waiting = [member for member in members if member.release == "earlier"]
+    waiting.sort(key=lambda m: (m.role == "leader", m.state == "ready", m.role == "learner"))
+    return waiting[0].id if waiting else None
+
+
+def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
+    voters = {member.id: member for member in members if member.role != "learner"}
+    if node not in voters:
+        return []
+    if len(voters) <= 2:
+        count = "one voter" if len(voters) == 1 else "two voters"
+        return [
+            f"The cluster has only {count}: it pauses until node {node} runs again. Nothing that "
+            "was acknowledged is lost."
+        ]
+    if voters[node].role == "leader":
+        return [f"Node {node} leads: stop it with SIGTERM, so that it hands its leadership over."]
+    return []
+
+
+def _unconfirmed(states: Sequence[MemberState], seen: Survey, release: Release) -> list[str]:
+    """The level is raised only when the leader has heard that all know it, learners included."""
+    found = []
+    for state in states:
+        if state.trouble:
+            found.append(describe_trouble(state, seen))
+        elif state.member.latest_level != release.levels.highest:
+            found.append(f"the leader has not heard yet which level node {state.member.id} knows")
+    return found
