@@ -165,7 +165,7 @@ def test_the_level_waits_until_the_leader_has_heard_all():
 def test_small_clusters_are_told_about_the_pause(voters):
     verdict = Cluster([1] * voters).judge()
     assert verdict.is_safe
-    assert any("it pauses until" in note for note in verdict.notes) == (voters < 3)
+    assert any("the cluster pauses until" in note for note in verdict.notes) == (voters < 3)
 
 
 @pytest.mark.parametrize("node", [None, 2])

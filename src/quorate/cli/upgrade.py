@@ -108,11 +108,10 @@ async def _check(
     deadline = now() + _CATCH_UP_S
     while True:
         await asyncio.sleep(_PAUSE_S)
-        is_last = now() >= deadline
         later = await look()
         verdict = judge(earlier, later, release, node)
         is_settled = verdict.is_safe or verdict.step == "other-release"
-        if is_settled or is_last or not same_leader(earlier, later):
+        if is_settled or now() >= deadline or not same_leader(earlier, later):
             return verdict
 
 

@@ -143,11 +143,9 @@ def _wrong_release(
 ) -> list[str]:
     levels = release.levels
     if level is not None and not levels.lowest <= level <= levels.highest:
-        remedy = "install a later one" if level > levels.highest else "upgrade to an earlier one"
-        return [
-            f"this release knows {levels}, and cannot open the data of a cluster of level {level}: "
-            f"{remedy}"
-        ]
+        remedy = "install a later one" if level > levels.highest else "take an earlier one first"
+        problem = f"cannot open the data of a cluster of level {level}"
+        return [f"this release knows {levels}, and {problem}: {remedy}"]
     return [
         f"node {member.id} has a later release than this program: run the check with that release, "
         "or ask with --node if you are going back"
@@ -172,10 +170,7 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
         return []
     if len(voters) <= 2:
         count = "one voter" if len(voters) == 1 else "two voters"
-        return [
-            f"The cluster has only {count}: it pauses until node {node} runs again. Nothing that "
-            "was acknowledged is lost."
-        ]
+        return [f"With only {count}, the cluster pauses until node {node} runs again."]
     if voters[node].role == "leader":
         return [f"Node {node} leads: stop it with SIGTERM, so that it hands its leadership over."]
     return []

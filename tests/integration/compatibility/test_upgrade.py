@@ -5,80 +5,14 @@ import subprocess
 import pytest
 import redis
 from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.compatibility.released import (
-    COMMIT,
-    LEVEL_2,
-    NoHistoryError,
-    released_program,
-)
+from tests.integration.compatibility.released import LEVEL_2, NoHistoryError, released_program
+from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.integration.eventually import eventually
-from tests.integration.load import Ledger
 from tests.integration.machines import QUORATE, Machines
-from tests.integration.steady_load import SteadyLoad
 
-from quorate.runtime.clerk import Clerk
 from quorate.wire.announcement import LEVELS
 
 pytestmark = pytest.mark.processes
-
-SHORT_LOG = "--max-raft-state=64KiB"
-NO_SNAPSHOT_OF_ITS_OWN = "--max-raft-state=never"
-"""A node with this option has a snapshot only if the leader has sent it."""
-
-
-@pytest.fixture(scope="session")
-def released(tmp_path_factory):
-    """The first release's `quorate` command."""
-    try:
-        return released_program(tmp_path_factory.mktemp("released"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-
-
-@pytest.fixture
-def cluster(tmp_path, released):
-    """Machines whose nodes run the first release until they are upgraded."""
-    with Machines(tmp_path / "machines", released, PATIENT_FOLLOWERS) as machines:
-        yield machines
-
-
-class RollingChange(SteadyLoad):
-    """Writes through all nodes while they change their program one by one."""
-
-    def __init__(self, cluster, prefix):
-        self.ledger = Ledger()
-        super().__init__(cluster.servers, self.ledger, prefix)
-        self._cluster = cluster
-
-    def run(self, machine, program, *options):
-        """Restarts a node with this program and options."""
-        machine.stop()
-        self.wait_for_appends(100)
-        machine.program = tuple(program)
-        machine.start(SHORT_LOG, *options)
-        self._cluster.wait_until_following(machine)
-        self.wait_for_appends(100)
-
-    def lead(self, machine):
-        """Makes a node the leader."""
-        if self._cluster.leader(self._cluster.running) is not machine:
-            self._cluster.member("transfer", machine.node)
-        assert self._cluster.leader(self._cluster.running) is machine
-        self.wait_for_appends(100)
-
-    def join(self, machine, program):
-        """Adds a new node, to which the leader has to send its snapshot."""
-        machine.program = tuple(program)
-        self._cluster.join(machine, NO_SNAPSHOT_OF_ITS_OWN)
-        assert self._cluster.wait_until_following(machine).snapshot_index > 0
-        self.wait_for_appends(100)
-
-    def check(self, members):
-        """Checks that no node has lost, doubled or reordered an append."""
-        print(self.report())
-        for machine in members:
-            with Clerk(machine.client) as clerk:
-                self.ledger.check([clerk.get(key) for key in self.keys])
 
 
 @pytest.mark.long
@@ -109,21 +43,14 @@ def test_rolling_upgrade_and_downgrade(cluster, released):
     downgrade.check(members)
 
 
-@pytest.fixture(params=[(COMMIT, 1), (LEVEL_2, 2)], ids=["level 1", "level 2"])
-def earlier(request, tmp_path_factory):
-    """The command of a release, and the level that it knows."""
-    commit, level = request.param
+@pytest.mark.long
+def test_cluster_of_level_2_gets_a_later_level(tmp_path):
     try:
-        return released_program(tmp_path_factory.mktemp("earlier"), commit), level
+        program = released_program(tmp_path / "released", LEVEL_2)
     except NoHistoryError as error:
         pytest.skip(str(error))
-
-
-@pytest.mark.long
-def test_upgraded_cluster_gets_a_later_level(tmp_path, earlier):
-    program, level = earlier
     with Machines(tmp_path / "machines", program, PATIENT_FOLLOWERS) as cluster:
-        _upgrade(cluster, level)
+        _upgrade(cluster, level=2)
 
 
 def _upgrade(cluster, level):

@@ -1,0 +1,26 @@
+import pytest
+from tests.integration.cluster import PATIENT_FOLLOWERS
+from tests.integration.compatibility.released import NoHistoryError, released_python
+from tests.integration.machines import Machines
+
+
+@pytest.fixture(scope="session")
+def python_of_release(tmp_path_factory):
+    """Runs Python with the first release's code."""
+    try:
+        return released_python(tmp_path_factory.mktemp("released"))
+    except NoHistoryError as error:
+        pytest.skip(str(error))
+
+
+@pytest.fixture(scope="session")
+def released(python_of_release):
+    """The first release's `quorate` command."""
+    return (*python_of_release, "-m", "quorate.cli")
+
+
+@pytest.fixture
+def cluster(tmp_path, released):
+    """Machines whose nodes run the first release until they are upgraded."""
+    with Machines(tmp_path / "machines", released, PATIENT_FOLLOWERS) as machines:
+        yield machines
