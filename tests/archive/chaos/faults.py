@@ -1,0 +1,201 @@
+"""What happens to the cluster: one fault at a time, and after each all nodes catch up."""
+
+import itertools
+import json
+import time
+from collections import Counter
+
+from tests.integration.eventually import HANG_S, eventually
+from tests.integration.machines import QUORATE
+
+SHORT_LOG = "--max-raft-state=64KiB"
+LEVEL_AT = 0.5
+UPGRADES_AT = (0.2, 0.35)
+"""Shares of the run."""
+
+
+class Faults:
+    """Three nodes that begin with the first release; each archives once it is upgraded.
+
+    Args:
+        machines: without nodes; their program is the first release.
+        store: the place of the archive.
+        rng: chooses faults, nodes and pauses.
+        seconds: the length of the run; pauses grow with it.
+
+    Attributes:
+        done: how often each thing has happened.
+    """
+
+    def __init__(self, machines, store, rng, seconds):
+        self.done = Counter()
+        self._machines = machines
+        self._store = store
+        self._rng = rng
+        self._seconds = seconds
+        self._longest_pause_s = min(4.0, seconds / 30)
+        self._longest_outage_s = min(30.0, seconds / 5)
+        self._new_numbers = itertools.count(4)
+        self._faults = {
+            "leader killed": self._kill_leader,
+            "archive's writer killed": self._kill_writer,
+            "follower killed": self._kill_follower,
+            "all killed": self._kill_all,
+            "node rejoined without its data": self._lose_disk,
+            "node replaced by a new number": self._replace,
+            "store unreachable": self._cut_store_off,
+        }
+
+    def begin(self):
+        """Starts the cluster."""
+        self._machines.found(3, cluster_id="chaos", options=[SHORT_LOG])
+
+    def run(self, on_latest_level):
+        """Goes on for the time of the run, and until each fault has happened."""
+        began = time.perf_counter()
+        milestones = [(share, self.upgrade) for share in UPGRADES_AT]
+        milestones += [(LEVEL_AT, self._raise_level), (LEVEL_AT, on_latest_level)]
+        deck = []
+        while True:
+            share = (time.perf_counter() - began) / self._seconds
+            if milestones and share >= milestones[0][0]:
+                milestones.pop(0)[1]()
+                continue
+            if share >= 1 and self._faults.keys() <= self.done.keys():
+                return
+            deck = deck or self._rng.sample(list(self._faults), len(self._faults))
+            name = deck.pop()
+            self._tell(name)
+            self._faults[name]()
+            self._settle()
+            self._pause()
+
+    def wait_for_archive(self):
+        """Waits until the archive has all that is committed now; returns an index that it has."""
+        goal = max(status.commit_index for status in eventually(self._statuses, "a node answers"))
+
+        def reached():
+            archives = [status.archive for status in self._statuses() if status.archive]
+            return next((a.restorable_index for a in archives if a.restorable_index >= goal), None)
+
+        return eventually(reached, f"the archive has index {goal}")
+
+    # ------------------------------------------------------------------ the upgrade
+
+    def upgrade(self):
+        """Restarts the node that `quorate upgrade` names; from then on it archives."""
+        node = self._check("restart")["node"]
+        (machine,) = (machine for machine in self._machines.all if machine.node == node)
+        self._tell("node upgraded")
+        machine.stop()
+        machine.program = QUORATE
+        machine.serve_options = (f"--archive={self._store.location}", "--enable-debug-command")
+        machine.start(SHORT_LOG)
+        self._settle()
+
+    def _raise_level(self):
+        self._check("raise-level")
+        self._tell("level raised")
+        self._machines.member("raise-level")
+        self._settle()
+
+    def _check(self, step):
+        servers = f"--servers={','.join(self._machines.servers)}"
+        ended = self._machines.quorate(
+            "upgrade", "--check", "--json", f"--wait={HANG_S / 2}", servers
+        )
+        assert ended.returncode == 0, ended
+        verdict = json.loads(ended.stdout)
+        assert verdict["step"] == step, verdict
+        return verdict
+
+    # ------------------------------------------------------------------ faults
+
+    def _kill_leader(self):
+        self._kill(self._leader())
+
+    def _kill_writer(self):
+        """If no node writes just now, the victim is one that stands by."""
+        archiving = eventually(
+            lambda: [status for status in self._statuses() if status.archive], "a node archives"
+        )
+        node = max(archiving, key=lambda status: status.archive.is_writer).id
+        self._kill(*(machine for machine in self._machines.all if machine.node == node))
+
+    def _kill_follower(self):
+        leader = self._leader()
+        self._kill(self._rng.choice([m for m in self._machines.all if m is not leader]))
+
+    def _kill_all(self):
+        self._kill(*self._machines.all)
+
+    def _kill(self, *victims):
+        for machine in victims:
+            machine.kill()
+        self._pause()
+        for machine in victims:
+            machine.start(SHORT_LOG)
+
+    def _lose_disk(self):
+        machine = self._destroy_one()
+        self._start_empty(machine)
+        self._machines.member("rejoin", machine.client, servers=self._others(machine))
+
+    def _replace(self):
+        """The new node gets the addresses of the old one, so that all clients find it."""
+        machine = self._destroy_one()
+        self._machines.member("remove", machine.node)
+        machine.node = next(self._new_numbers)
+        self._start_empty(machine)
+        self._machines.member("add", machine.client, servers=self._others(machine))
+
+    def _destroy_one(self):
+        machine = self._rng.choice(self._machines.all)
+        machine.kill()
+        machine.lose_data()
+        self._pause()
+        return machine
+
+    def _start_empty(self, machine):
+        machine.start(SHORT_LOG, *(f"--join={other.client}" for other in self._others(machine)))
+
+    def _cut_store_off(self):
+        """The nodes have to hold their logs meanwhile; often one of them is restarted too."""
+        self._store.go_away()
+        time.sleep(self._longest_outage_s * self._rng.uniform(0.5, 1))
+        if self._rng.random() < 0.5:
+            self._kill_writer()
+            self._settle()
+        self._store.come_back()
+
+    # ------------------------------------------------------------------ between faults
+
+    def _settle(self):
+        """Waits until all nodes answer, and have applied what is committed now."""
+        goal = max(status.commit_index for status in eventually(self._statuses, "a node answers"))
+
+        def have_caught_up():
+            statuses = self._statuses()
+            return len(statuses) == len(self._machines.all) and all(
+                status.leader is not None and status.last_applied >= goal for status in statuses
+            )
+
+        eventually(have_caught_up, "all nodes have caught up")
+
+    def _statuses(self):
+        for machine in self._machines.all:
+            assert machine.is_running, f"node {machine.node} has ended:\n{machine.log[-3000:]}"
+        return self._machines.statuses(self._machines.all)
+
+    def _leader(self):
+        return self._machines.leader(self._machines.all)
+
+    def _others(self, machine):
+        return [other for other in self._machines.all if other is not machine]
+
+    def _pause(self):
+        time.sleep(self._rng.uniform(0, self._longest_pause_s))
+
+    def _tell(self, event):
+        self.done[event] += 1
+        print(f"{time.strftime('%H:%M:%S', time.gmtime())} {event}", flush=True)
