@@ -1,6 +1,7 @@
 """The HTTP port of a node with TLS, certificates of clients, and users."""
 
 import asyncio
+import re
 
 import pytest
 from tests.integration.eventually import HANG_S, eventually
@@ -76,7 +77,8 @@ def test_backup_needs_more_than_snapshots(cluster, admin):
     assert operator.call("backup").status == 403
     assert admin.call("backup").status == 200
     log = cluster.log_path(1)
-    eventually(lambda: "user 'default' at 127.0.0.1:" in log.read_text(), "the backup is logged")
+    line = re.compile(r"user default at 127\.0\.0\.1:\d+ downloads a backup")
+    eventually(lambda: line.search(log.read_text()), "the backup is logged")
 
 
 def test_wrong_password_is_in_the_acl_log(cluster, admin):

@@ -29,6 +29,7 @@ _COMMANDS = {
     "upgrade": "quorate.cli.upgrade",
     "cert": "quorate.cli.cert",
     "snapshot": "quorate.cli.snapshot",
+    "backup": "quorate.cli.backup",
     "recover": "quorate.cli.recover",
     "restore": "quorate.cli.restore",
     "verify": "quorate.cli.verify",
