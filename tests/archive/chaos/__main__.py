@@ -21,6 +21,7 @@ from tests.archive.chaos.observer import Observer
 from tests.archive.chaos.stores import open_place
 from tests.archive.chaos.writers import KINDS, STORY, Writers
 from tests.integration.compatibility.released import NoHistoryError, released_program
+from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.machines import Machines
 
@@ -82,12 +83,12 @@ class Run:
     def inflict(self, seconds):
         """Runs the cluster under writes and faults, and stops it in the end."""
         machines = self._machines
-        faults = Faults(machines, self._place, self._rng, seconds)
         with contextlib.ExitStack() as stack:
             stack.callback(lambda: [machine.kill() for machine in machines.all])
-            faults.begin()
+            machines.found(3, cluster_id="chaos", options=[SHORT_LOG])
             self._writers = writers = Writers(machines.servers, self._seed)
-            self._observer = Observer(machines.servers, self._seed)
+            self._observer = Observer(machines.servers, self._place.location, self._seed)
+            faults = Faults(machines, self._place, self._observer, self._rng, seconds)
             with self._observer, writers:
                 eventually(lambda: writers.story, "the cluster is written to")
                 faults.upgrade()
@@ -116,8 +117,7 @@ class Run:
     def audit(self, moments, directory):
         """Verifies the archive, and restores some of its moments."""
         audit = Audit(self._place.location, directory)
-        had = self._observer.entries_had({machine.data_id for machine in self._machines.all})
-        audit.verify(first=self._first, last=self._last, entries_had=had)
+        audit.verify(first=self._first, last=self._last, entries_had=self._observer.entries_had)
         notes = audit.restorable(self._observer.notes)
         print(f"noted: {len(self._observer.notes)} states, of {len(notes)} restorable indices")
         dates_ms = [note.date_ms for note in notes if audit.has_date(note.date_ms)]

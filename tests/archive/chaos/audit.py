@@ -17,6 +17,8 @@ from quorate.runtime.stores.location import open_store
 
 MAX_TIME_ERROR_MS = 1000
 """How far a moment that is restored by its time may be off."""
+_LONGEST_LAG_MS = 60_000
+_SHORTEST_PAUSE_MS = 250
 
 
 class Audit:
@@ -76,7 +78,7 @@ class Audit:
         for note in sorted(notes):
             if (restored := self._restore(str(note.last))) is None:
                 continue
-            digest, its_story = restored
+            digest, its_story, _ = restored
             if digest != note.digest:
                 self.problems.append(
                     f"index {note.last} has the digest {digest}, not {note.digest}"
@@ -95,17 +97,28 @@ class Audit:
             date = format_date(date_ms)
             if (restored := self._restore(date)) is None:
                 continue
-            count = restored[1].count(b";")
+            _, its_story, level = restored
+            count = its_story.count(b";")
             too_new_ms = [append.sent_ms - date_ms for append in appends[:count]]
             too_old_ms = [date_ms - append.answered_ms for append in appends[count:]]
             errors_ms.append(max(0, *too_new_ms, *too_old_ms))
-            if errors_ms[-1] > MAX_TIME_ERROR_MS or not story.startswith(restored[1]):
+            tolerance_ms = self._tolerance_ms(level, date_ms, appends)
+            if errors_ms[-1] > tolerance_ms or not story.startswith(its_story):
                 self.problems.append(f"{date} has {count} appends: off by {errors_ms[-1]} ms")
         errors = ", ".join(map(str, errors_ms))
         print(f"restored by time: {len(errors_ms)} moments, off by {errors} ms")
 
+    @staticmethod
+    def _tolerance_ms(level, date_ms, appends):
+        """An entry of level 1 gets its date when it is archived, and misses pauses until then."""
+        if level > 1:
+            return MAX_TIME_ERROR_MS
+        near = [each for each in appends if abs(each.sent_ms - date_ms) < _LONGEST_LAG_MS]
+        waits_ms = [each.answered_ms - each.sent_ms for each in near]
+        return MAX_TIME_ERROR_MS + sum(wait for wait in waits_ms if wait >= _SHORTEST_PAUSE_MS)
+
     def _restore(self, moment):
-        """Returns the digest of the restored snapshot, and the story that a node on it tells."""
+        """Returns the restored snapshot's digest, the story that a node on it tells, its level."""
         machine = Machine(1, self._directory / moment)
         ended = Machines.quorate(
             *("restore", self._location, f"--at={moment}", f"--data-dir={machine.data_dir}"),
@@ -116,7 +129,8 @@ class Audit:
             return None
         (path,) = machine.data_dir.glob("*.snapshot")
         with open_local_file(path) as file:
-            digest = Replay.of_snapshot(file, str(path)).machine.digest().hex()
+            replay = Replay.of_snapshot(file, str(path))
+        digest = replay.machine.digest().hex()
         if f"digest: {digest}\n" not in ended.stdout:
             self.problems.append(f"the snapshot of {moment} does not have the printed digest")
         machine.start()
@@ -127,4 +141,4 @@ class Audit:
         finally:
             machine.kill()
         shutil.rmtree(machine.directory)
-        return digest, story
+        return digest, story, replay.state.level

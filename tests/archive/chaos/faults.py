@@ -5,21 +5,22 @@ import json
 import time
 from collections import Counter
 
+from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.machines import QUORATE
 
-SHORT_LOG = "--max-raft-state=64KiB"
-LEVEL_AT = 0.5
 UPGRADES_AT = (0.2, 0.35)
-"""Shares of the run."""
+LEVEL_AT = 0.5
+"""When the second and the third node are upgraded and the level is raised, as shares of the run."""
 
 
 class Faults:
     """Three nodes that begin with the first release; each archives once it is upgraded.
 
     Args:
-        machines: without nodes; their program is the first release.
+        machines: with the nodes.
         store: the place of the archive.
+        observer: is asked before a disk is destroyed.
         rng: chooses faults, nodes and pauses.
         seconds: the length of the run; pauses grow with it.
 
@@ -27,10 +28,11 @@ class Faults:
         done: how often each thing has happened.
     """
 
-    def __init__(self, machines, store, rng, seconds):
+    def __init__(self, machines, store, observer, rng, seconds):
         self.done = Counter()
         self._machines = machines
         self._store = store
+        self._observer = observer
         self._rng = rng
         self._seconds = seconds
         self._longest_pause_s = min(4.0, seconds / 30)
@@ -45,10 +47,6 @@ class Faults:
             "node replaced by a new number": self._replace,
             "store unreachable": self._cut_store_off,
         }
-
-    def begin(self):
-        """Starts the cluster."""
-        self._machines.found(3, cluster_id="chaos", options=[SHORT_LOG])
 
     def run(self, on_latest_level):
         """Goes on for the time of the run, and until each fault has happened."""
@@ -151,6 +149,7 @@ class Faults:
 
     def _destroy_one(self):
         machine = self._rng.choice(self._machines.all)
+        self._observer.before_destruction(machine.data_id)
         machine.kill()
         machine.lose_data()
         self._pause()

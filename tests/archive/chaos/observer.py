@@ -2,14 +2,19 @@
 
 import asyncio
 import contextlib
+import math
 import random
 from collections import defaultdict
 from typing import NamedTuple
 
+from tests.integration.eventually import eventually
 from tests.integration.load import Workers
 
+from quorate.archive.archive import find_archive
+from quorate.archive.runs import Runs
 from quorate.runtime.ask import NoAnswerError, ask, ask_statuses
 from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.stores.location import open_store
 
 POLL_S = 0.25
 NOTES_PER_POLL = 0.5
@@ -31,11 +36,13 @@ class Disk:
         spans: the first and the last index of each run of committed entries that its log has
             surely had while the node archived.
         status: the latest one.
+        lost_after: later entries were destroyed with it before they could be archived.
     """
 
     def __init__(self, status):
         self.spans = [[status.snapshot_index + 1, status.commit_index]]
         self.status = status
+        self.lost_after = math.inf
 
     def update(self, status, snapshots_of_others):
         """Takes in a status. A snapshot from the leader begins a new span."""
@@ -46,11 +53,6 @@ class Disk:
         self.spans[-1][1] = max(self.spans[-1][1], status.commit_index)
         self.status = status
 
-    def destroy(self):
-        """Entries that had not reached the archive are lost with the disk."""
-        archived = self.status.archive.restorable_index
-        self.spans = [[first, min(last, archived)] for first, last in self.spans]
-
 
 class Observer(Workers):
     """Asks the nodes until the context is left.
@@ -60,21 +62,41 @@ class Observer(Workers):
         troubles: the failures of the store that nodes have reported.
     """
 
-    def __init__(self, servers, seed):
+    def __init__(self, servers, location, seed):
         self.notes = []
         self.troubles = set()
         self._servers = servers
+        self._location = location
         self._rng = random.Random(seed)
         self._disks = {}
         self._snapshots = defaultdict(set)  # the data ids of the nodes that have had each
         super().__init__([self._run])
 
-    def entries_had(self, surviving):
-        """Returns the indices that archiving nodes have had, given the data ids that are left."""
-        for data_id in self._disks.keys() - surviving:
-            self._disks[data_id].destroy()
-        spans = [span for disk in self._disks.values() for span in disk.spans]
-        return {index for first, last in spans for index in range(first, last + 1)}
+    @property
+    def entries_had(self):
+        """The indices of the entries that archiving nodes have had."""
+        return {
+            index
+            for disk in self._disks.values()
+            for first, last in disk.spans
+            for index in range(first, min(last, disk.lost_after) + 1)
+        }
+
+    def before_destruction(self, data_id):
+        """Waits until the archive has the entries of a disk, so that its loss excuses no gap."""
+        disk = self._disks.get(data_id)
+        if disk is None:
+            return
+        goal = disk.lost_after = disk.spans[-1][1]
+        archive = find_archive(open_store(self._location))
+
+        def is_archived():
+            first, runs = disk.spans[-1][0], Runs()
+            for piece in archive.pieces(ending_from=first):
+                runs.add(piece.first, piece.last)
+            return runs.reach(first - 1) >= goal
+
+        eventually(is_archived, f"the archive has what node {disk.status.id} had up to {goal}")
 
     def _run(self, _number):
         while not self.stopping.wait(POLL_S * self._rng.uniform(0.5, 1.5)):

@@ -4,11 +4,10 @@ import re
 
 import pytest
 import redis
-from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.compatibility.page_operator import Operator, install_first_release
 from tests.integration.compatibility.record import Session, call
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
-from tests.integration.machines import QUORATE, Machines
+from tests.integration.machines import Machines
 
 from quorate.wire.announcement import LEVELS
 
@@ -63,9 +62,9 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of_release):
     for machine in members:
         machine.kill()
 
-    with Machines(tmp_path / "restored", QUORATE, PATIENT_FOLLOWERS) as restored:
+    with Machines(tmp_path / "restored") as restored:
         check_restored_cluster(restored, backup, data, session)
-    with Machines(tmp_path / "back", released, PATIENT_FOLLOWERS) as back:
+    with Machines(tmp_path / "back", released) as back:
         values = values_on_the_way_back(back, early_backup, load.keys)
     assert all(data[key.encode()].startswith(value) for key, value in values.items())
     assert before_backup <= set(re.findall(rb"[^;]+;", b"".join(values.values())))
