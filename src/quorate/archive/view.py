@@ -40,6 +40,10 @@ class Bookmark(NamedTuple):
     snapshot: ArchivedSnapshot | None
     piece: Piece | None
 
+    def with_written(self, piece: Piece) -> "Bookmark":
+        """Takes in a piece of this node, so that the loss of a new archive is noticed too."""
+        return self._replace(piece=self.piece or piece)
+
 
 def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> Listing:
     """Lists what is new since a bookmark; all that a node needs if objects have disappeared.
@@ -79,6 +83,15 @@ class ArchiveView:
         self._runs = Runs()
         self._since_snapshot: set[Piece] = set()
         self._bytes_since_snapshot = 0
+
+    def with_listing(self, listing: Listing) -> "ArchiveView":
+        """Takes in a listing; returns this view, or a new one in its place."""
+        view = ArchiveView(floor=listing.floor) if listing.is_whole else self
+        if listing.snapshot is not None:
+            view.add_snapshot(listing.snapshot)
+        for piece in listing.pieces:
+            view.add_piece(piece)
+        return view
 
     def add_piece(self, piece: Piece) -> None:
         self._runs.add(piece.first, piece.last)
