@@ -38,6 +38,6 @@ def test_each_fault_once(tmp_path):
     ids=["own snapshot", "restart", "leader's snapshot", "snapshot after a restart"],
 )
 def test_only_a_skipped_part_of_the_log_excuses_a_gap(changes, snapshots_of_others, spans):
-    disk = Disk(status(1, "", snapshot_index=10, commit_index=100))
+    disk = Disk(status(1, "", leader=2, snapshot_index=10, commit_index=100))
     disk.update(status(1, "", commit_index=200, **changes), snapshots_of_others)
     assert disk.spans == spans

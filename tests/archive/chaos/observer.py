@@ -47,8 +47,8 @@ class Disk:
     def update(self, status, snapshots_of_others):
         """Takes in a status. A snapshot from the leader begins a new span."""
         is_beyond_log = status.snapshot_index > max(self.spans[-1][1], self.status.snapshot_index)
-        is_received = status.pid != self.status.pid or status.snapshot_index in snapshots_of_others
-        if is_beyond_log and is_received:
+        was_away = status.pid != self.status.pid or self.status.leader is None
+        if is_beyond_log and (was_away or status.snapshot_index in snapshots_of_others):
             self.spans.append([status.snapshot_index + 1, status.commit_index])
         self.spans[-1][1] = max(self.spans[-1][1], status.commit_index)
         self.status = status
