@@ -15,7 +15,7 @@ them.
 <!-- `python -m tests.commands_page` writes this page from the definitions in src/quorate/kv. -->
 
 A cluster that began with an earlier release lacks the commands marked with a later *level* until
-you [raise its level](membership.md#a-new-release). At level 1, `SET` has no options.
+you [raise its level](upgrade.md). At level 1, `SET` has no options.
 """
 
 
