@@ -19,7 +19,7 @@ def checked(data):
     return data + crc64(data).to_bytes(8, "little")
 
 
-def file(*items, header=b"REDIS0015"):
+def file(*items, header=b"REDIS0014"):
     return checked(header + b"".join(items) + b"\xff")
 
 
@@ -56,13 +56,11 @@ def ziplist(*entries):
     return string(struct.pack("<IIH", 11 + len(body), tail, len(entries)) + body + b"\xff")
 
 
-AT_MS = 1_800_000_000_000
+AT_MS = 4_102_444_800_000
 LONG = b"x" * 300
 ID = bytes(16)
 MODULE_ID = length(0x45E25238DF912C03)
 MODULE_ITEMS = b"\x01\x05\x02\x40\xff\x03" + bytes(4) + b"\x04" + bytes(8) + b"\x05\xc0\x01\x00"
-TEMPLATE = b"\xf2\x07\x02" + strings(b"a", b"b")
-TEMPLATED = Key("hash", {b"a": (b"1", None), b"b": (b"x", None)})
 EXPIRING = Key("hash", {b"a": (b"1", AT_MS), b"b": (b"2", None)})
 PACKED_EXPIRING = listpack(b"\x81a", b"\x01", b"\xf4" + time(AT_MS), b"\x81b", b"\x02", b"\x00")
 NODES = b"\x01" + strings(ID, b"entries")
@@ -143,14 +141,6 @@ VALUES = {
     "stream of 8.6": (26, NODES + bytes(8) + GROUP + PRODUCERS, Key("stream")),
     "stream of 8.8": (27, NODES + bytes(8) + GROUP + b"\x01" + ID + PRODUCERS, Key("stream")),
     "array": (28, b"\x02\x01\x05\x00\x00\x01a\x09\x01" + bytes(8), Key("array")),
-    "packed with names": (
-        29,
-        b"\x00" + listpack(b"\x81a", b"\x81b") + listpack(b"\x09", b"\x01", b"\x81x"),
-        TEMPLATED,
-    ),
-    "packed with a template": (30, listpack(b"\x07", b"\x01", b"\x81x"), TEMPLATED),
-    "with names": (31, b"\x01\x02" + strings(b"a", b"b", b"1", b"x"), TEMPLATED),
-    "with a template": (32, b"\x07" + strings(b"1", b"x"), TEMPLATED),
 }
 """The number of a type, a value of it, and what that means."""
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.transfer import rdb_bytes
 from tests.transfer.contents import Key, Trickle, keys_in
-from tests.transfer.rdb_bytes import TEMPLATE, VALUES, checked, file, item, length, listpack, string
+from tests.transfer.rdb_bytes import VALUES, checked, file, item, length, listpack, string
 
 from quorate.transfer.rdb import read_dump, read_records
 from quorate.transfer.rdb.reader import MAX_AUXILIARY_FIELDS
@@ -18,9 +18,7 @@ from quorate.transfer.records import PART_BYTES, PART_MEMBERS, ScriptRecord, Sou
 
 SIMPLE = item(0, b"\x01v")
 KEY_METADATA = b"\xf3\x01meta" + rdb_bytes.MODULE_ITEMS
-ALL = file(
-    TEMPLATE, *(item(code, value, name.encode()) for name, (code, value, _) in VALUES.items())
-)
+ALL = file(*(item(code, value, name.encode()) for name, (code, value, _) in VALUES.items()))
 
 
 def read(data):
@@ -36,7 +34,7 @@ def error_of(data):
 @pytest.mark.parametrize("name", VALUES)
 def test_encoding(name):
     code, value, expected = VALUES[name]
-    keys = keys_in(read(file(TEMPLATE, item(code, value), item(0, b"\x01v", b"next"))))
+    keys = keys_in(read(file(item(code, value), item(0, b"\x01v", b"next"))))
     assert keys == {(0, b"k"): expected, (0, b"next"): Key("string", b"v")}
 
 
@@ -101,6 +99,14 @@ def test_part_comes_before_the_rest_is_read(element, count):
     assert stream.read() == string(element) * count
 
 
+@pytest.mark.parametrize("code", [29, 30, 31, 32, 242])
+def test_hash_templates_are_refused(code):
+    """Their layout was once taken from descriptions that contradict each other."""
+    assert "hash template" in error_of(file(item(code, b"\x00"), header=b"REDIS0015"))
+    with pytest.raises(SourceError, match="hash template"):
+        list(read_dump(checked(bytes([code, 0, 15, 0])), database=0, key=b"k"))
+
+
 def test_newer_version_is_read_until_it_has_a_new_type():
     assert len(read(file(SIMPLE, header=b"REDIS0042"))) == 1
     assert "install a later one" in error_of(file(item(77, b""), header=b"REDIS0042"))
@@ -118,7 +124,6 @@ def test_newer_version_is_read_until_it_has_a_new_type():
         (file(item(17, listpack(b"\x81a", b"\x81b"))), "a score is not a number"),
         (file(item(16, listpack(b"\x81a"))), "lacks its last entry"),
         (file(item(20, listpack(b"\x85a"))), "reaches beyond its listpack"),
-        (file(item(32, b"\x07")), "the template 7, which is missing"),
         (file(item(0, b"\xc3\x02\x05\xff\xff")), "cannot be unpacked"),
         (file(item(0, b"\xc3\x02\x05\x00a")), "cannot be unpacked"),
     ],
@@ -159,7 +164,7 @@ def test_every_cut_is_noticed():
 
 @pytest.mark.parametrize("name", VALUES)
 def test_every_changed_byte_of_a_value_is_noticed(name):
-    data = file(TEMPLATE, item(*VALUES[name][:2]))
+    data = file(item(*VALUES[name][:2]))
     for position in range(9, len(data)):
         for byte in {0, 0x7F, 0xFE, data[position] ^ 1} - {data[position]}:
             error_of(data[:position] + bytes([byte]) + data[position + 1 :])
@@ -176,7 +181,7 @@ def test_damage_without_a_checksum_raises_nothing_else(sample, edits, other_code
     for position, removed, inserted in edits:
         value[position : position + removed] = inserted
     with contextlib.suppress(SourceError):
-        read(b"REDIS%04d" % version + TEMPLATE + item(code, value) + b"\xff" + bytes(8))
+        read(b"REDIS%04d" % version + item(code, value) + b"\xff" + bytes(8))
     payload = bytes([code]) + value + struct.pack("<H", version) + bytes(8)
     with contextlib.suppress(SourceError):
         list(read_dump(payload, database=0, key=b"k"))

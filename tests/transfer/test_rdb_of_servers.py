@@ -14,6 +14,7 @@ import pytest
 from tests.integration.eventually import eventually
 from tests.kv.redis_server import Redis
 from tests.transfer.contents import Key, keys_in, keys_of_server
+from tests.transfer.rdb_bytes import VALUES, checked
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
 from quorate.transfer.rdb import read_dump, read_records
@@ -138,6 +139,18 @@ def test_dump_has_what_the_server_answers(start):
         payload = server.execute("DUMP", key)
         records = read_dump(payload, database=7, key=key, deadline_ms=expected.deadline_ms)
         assert keys_in(records) == {(7, key): expected}
+
+
+def test_bytes_made_by_hand_mean_the_same_to_the_server(start):
+    server = start()
+    has_all = server.has_field_deadlines and b"valkey_version" not in server.execute("INFO")
+    expected = {}
+    for name, (code, value, key) in VALUES.items():
+        if key.value is not None and (has_all or code <= 18):
+            version = b"\x0c\x00" if has_all else b"\x0a\x00"
+            server.execute("RESTORE", name, 0, checked(bytes([code]) + value + version))
+            expected[0, name.encode()] = key
+    assert server.keys([0]) == expected
 
 
 def test_frequencies_and_large_elements_of_lists(start):

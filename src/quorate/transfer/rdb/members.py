@@ -59,7 +59,7 @@ def binary_scores(scanner: Scanner) -> Iterator[tuple[bytes, float]]:
 def packed_scores(unpack: Unpack, scanner: Scanner) -> Iterator[tuple[bytes, float]]:
     entries = unpack(scanner.string())
     for member in entries:
-        yield member, _score(scanner, next_entry(entries))
+        yield member, _score(scanner, _next_entry(entries))
 
 
 def _score(scanner: Scanner, stored: bytes | float) -> float:
@@ -83,7 +83,7 @@ def fields(scanner: Scanner) -> Iterator[Field]:
 def packed_fields(unpack: Unpack, scanner: Scanner) -> Iterator[Field]:
     entries = unpack(scanner.string())
     for field in entries:
-        yield field, next_entry(entries), None
+        yield field, _next_entry(entries), None
 
 
 def expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator[Field]:
@@ -103,7 +103,7 @@ def packed_expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator[
         scanner.skip(8)
     entries = listpack(scanner.string())
     for field in entries:
-        yield field, next_entry(entries), next_number(entries) or None
+        yield field, _next_entry(entries), _next_number(entries) or None
 
 
 def valkey_expiring_fields(scanner: Scanner) -> Iterator[Field]:
@@ -112,7 +112,7 @@ def valkey_expiring_fields(scanner: Scanner) -> Iterator[Field]:
         yield field, value, None if deadline_ms == -1 else deadline_ms
 
 
-def next_entry(entries: Iterator[bytes]) -> bytes:
+def _next_entry(entries: Iterator[bytes]) -> bytes:
     """Returns an entry of a packed collection that must not end before it."""
     entry = next(entries, None)
     if entry is None:
@@ -120,9 +120,9 @@ def next_entry(entries: Iterator[bytes]) -> bytes:
     return entry
 
 
-def next_number(entries: Iterator[bytes]) -> int:
+def _next_number(entries: Iterator[bytes]) -> int:
     """Returns an entry that must be an unsigned number of 64 bits."""
-    entry = next_entry(entries)
+    entry = _next_entry(entries)
     if not entry.isdigit() or len(entry) > 20:
         raise PackingError("a packed collection has text in place of a number")
     return int(entry)

@@ -11,8 +11,7 @@ from typing import Final
 
 from quorate.transfer.rdb.scanner import Scanner
 from quorate.transfer.rdb.skipping import skip_key_metadata, skip_module
-from quorate.transfer.rdb.templates import Templates
-from quorate.transfer.rdb.values import VALKEY_TYPES, redis_types
+from quorate.transfer.rdb.values import REDIS_TYPES, VALKEY_TYPES
 from quorate.transfer.records import (
     KeyRecord,
     LibraryRecord,
@@ -34,11 +33,12 @@ _FIRST_WITH_CHECKSUM = 5
 _FIRST_OF_VALKEY = 80
 _ABANDONED = {6: "4.0", 246: "7.0"}
 """Types that only release candidates of Redis wrote; Redis itself refuses them."""
-_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 15, 81
+_HASH_TEMPLATES = (29, 30, 31, 32, 242)
+"""The types and the opcode with which Redis 8.10 saves hashes that share their field names."""
+_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 14, 81
 
 
 class _Opcode:
-    HASH_TEMPLATE: Final = 242
     KEY_METADATA: Final = 243  # to Valkey: slots that are being moved to the server
     SLOT_INFO: Final = 244
     LIBRARY: Final = 245
@@ -115,8 +115,7 @@ class _Items:
         self._scanner = scanner
         self._version = version
         self._is_valkey = version >= _FIRST_OF_VALKEY
-        self._templates = Templates()
-        self._types = VALKEY_TYPES if self._is_valkey else redis_types(self._templates)
+        self._types = VALKEY_TYPES if self._is_valkey else REDIS_TYPES
 
     def records(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
         """Yields the records up to the opcode that ends a file."""
@@ -180,8 +179,6 @@ class _Items:
                 )
             case _Opcode.KEY_METADATA:
                 skip_key_metadata(scanner)
-            case _Opcode.HASH_TEMPLATE if not self._is_valkey:
-                self._templates.read_template(scanner)
             case _:
                 raise self._unknown(code)
 
@@ -194,6 +191,12 @@ class _Items:
             )
         if self._version <= (_LATEST_OF_VALKEY if self._is_valkey else _LATEST_OF_REDIS):
             return self._scanner.damaged(f"the type {code} is unknown")
+        if code in _HASH_TEMPLATES and not self._is_valkey:
+            return SourceError(
+                f"the RDB data has a hash template of Redis 8.10 at byte {self._scanner.offset - 1}"
+                ", which Quorate cannot read: write those hashes anew without templates, and take "
+                "the data again"
+            )
         return SourceError(
             f"the RDB data has the unknown type {code} at byte {self._scanner.offset - 1}, and its "
             f"version {self._version} is newer than this release of Quorate: install a later one"

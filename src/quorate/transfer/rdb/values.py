@@ -10,7 +10,6 @@ from typing import TypeVar
 from quorate.transfer.rdb import members, skipping
 from quorate.transfer.rdb.packed import PackingError, intset, listpack, ziplist, zipmap
 from quorate.transfer.rdb.scanner import Scanner
-from quorate.transfer.rdb.templates import Templates
 from quorate.transfer.records import (
     KeyRecord,
     Record,
@@ -92,19 +91,12 @@ VALKEY_TYPES = _COMMON | {
     23: _unsupported(skipping.skip_path_hash),
 }
 
-
-def redis_types(templates: Templates) -> dict[int, ReadValue]:
-    """Returns the readers for a source with these templates."""
-    return _COMMON | {
-        22: _collection(hash_records, partial(members.expiring_fields, has_earliest=False)),
-        23: _collection(hash_records, partial(members.packed_expiring_fields, has_earliest=False)),
-        24: _collection(hash_records, partial(members.expiring_fields, has_earliest=True)),
-        25: _collection(hash_records, partial(members.packed_expiring_fields, has_earliest=True)),
-        26: _stream(4),
-        27: _stream(5),
-        28: _unsupported(skipping.skip_array),
-        29: _collection(hash_records, partial(templates.packed_fields, has_names=True)),
-        30: _collection(hash_records, partial(templates.packed_fields, has_names=False)),
-        31: _collection(hash_records, partial(templates.fields, has_names=True)),
-        32: _collection(hash_records, partial(templates.fields, has_names=False)),
-    }
+REDIS_TYPES = _COMMON | {
+    22: _collection(hash_records, partial(members.expiring_fields, has_earliest=False)),
+    23: _collection(hash_records, partial(members.packed_expiring_fields, has_earliest=False)),
+    24: _collection(hash_records, partial(members.expiring_fields, has_earliest=True)),
+    25: _collection(hash_records, partial(members.packed_expiring_fields, has_earliest=True)),
+    26: _stream(4),
+    27: _stream(5),
+    28: _unsupported(skipping.skip_array),
+}
