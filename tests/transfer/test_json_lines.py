@@ -5,6 +5,7 @@ import io
 import json
 import math
 import re
+import sys
 from pathlib import Path
 
 import pytest
@@ -232,6 +233,17 @@ def test_error_names_line_and_field(line, message):
     error = error_of(f'{{"key": "a", "value": "b"}}\r\n\r\n{line}\r\n'.encode("latin-1"))
     assert error.startswith("line 3: ")
     assert message in error
+
+
+@pytest.mark.parametrize("score", ['"1_0"', '"١٢"', "1e-999", "true"])
+def test_score_is_what_zadd_takes(score):
+    """Python's `float` read these as 10, 12 and 0."""
+    assert "fits a double" in error_of(f'{{"key": "k", "type": "zset", "value": {{"a": {score}}}}}')
+
+
+def test_score_that_is_nested_almost_too_deeply_for_the_decoder():
+    for depth in range(sys.getrecursionlimit() - 200, sys.getrecursionlimit()):
+        error_of(f'{{"key": "k", "type": "zset", "value": {{"a": {"[" * depth}{"]" * depth}}}}}')
 
 
 names = st.sampled_from(sorted({*re.findall(r'"(\w+)"', FILE)}))

@@ -1,12 +1,13 @@
 """Decodes a line, and checks its values. `where` names a place in the line, in the words of jq."""
 
 import base64
-import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
+
+from quorate.kv.doubles import parse_double
 
 MAX_NUMBER = 2**63 - 1
 _MAX_SHOWN = 40
@@ -109,12 +110,10 @@ def pairs(value: object, where: str) -> Iterator[tuple[bytes, object, str]]:
 
 
 def score(value: object, where: str) -> float:
-    text = value.text if isinstance(value, _Fraction) else str(value)
-    try:
-        number = float(text)
-    except ValueError:
-        number = math.nan
-    if math.isnan(number) or (math.isinf(number) and "inf" not in text.lower()):
+    """Returns a number, with or without quotes, if `ZADD` would take it."""
+    is_scalar = type(value) in (str, int, _Fraction)
+    number = parse_double(string(value, where)) if is_scalar else None
+    if number is None:
         raise wrong(where, value, 'a number that fits a double, "inf" or "-inf"')
     return number
 
