@@ -206,7 +206,6 @@ def test_line_written_by_hand(fields, expected):
         ('{"key": "k", "value": {"base64": "a!"}}', '.value.base64 is "a!"'),
         ('{"key": "k", "value": "v", "ttl": 5}', 'no field "ttl": its fields are db, key'),
         ('{"key": "k", "value": "v", "db": -1}', ".db is -1"),
-        ('{"key": "k", "value": "v", "expires_at_ms": 1893456000}', "not seconds"),
         ('{"key": "k", "value": "v", "expires_at_ms": "2030-01-01"}', '.expires_at_ms is "2030'),
         ('{"key": "k", "type": "stream"}', '.type is "stream": write one of string, list'),
         ('{"key": "k", "type": "set", "value": ["a", null]}', ".value[1] is missing or null"),
@@ -244,6 +243,14 @@ def test_score_is_what_zadd_takes(score):
 def test_score_that_is_nested_almost_too_deeply_for_the_decoder():
     for depth in range(sys.getrecursionlimit() - 200, sys.getrecursionlimit()):
         error_of(f'{{"key": "k", "type": "zset", "value": {{"a": {"[" * depth}{"]" * depth}}}}}')
+
+
+@pytest.mark.parametrize("number", [0, 60, 3_600_000, 1_893_456_000])
+def test_duration_or_seconds_in_place_of_a_deadline(number):
+    """A field that should live for an hour was imported as expired in 1970, without a word."""
+    line = {"key": "k", "type": "hash", "value": {"a": "1"}}
+    for deadline in ({"expires_at_ms": number}, {"fields_expire_at_ms": {"a": number}}):
+        assert "not seconds or a duration" in error_of(json.dumps(line | deadline))
 
 
 names = st.sampled_from(sorted({*re.findall(r'"(\w+)"', FILE)}))

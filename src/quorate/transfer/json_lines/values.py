@@ -11,8 +11,8 @@ from quorate.kv.doubles import parse_double
 
 MAX_NUMBER = 2**63 - 1
 _MAX_SHOWN = 40
-_SECONDS = range(10**9, 10**10)
-"""The years 2001 to 2286 in seconds. As milliseconds they would remove a key without a word."""
+_MIN_DEADLINE_MS = 10**10
+"""In April 1970. A smaller number is in seconds, a duration, or 0 for never; it would lose data."""
 
 
 class LineError(Exception):
@@ -131,6 +131,8 @@ def deadline_ms(value: object, where: str) -> int | None:
     if value is None:
         return None
     number = whole_number(value, where, "a number of milliseconds since 1970, without quotes")
-    if number in _SECONDS:
-        raise wrong(where, value, "milliseconds since 1970, not seconds")
+    if number < _MIN_DEADLINE_MS:
+        raise wrong(
+            where, value, "milliseconds since 1970, not seconds or a duration; null for never"
+        )
     return number
