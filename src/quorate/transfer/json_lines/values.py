@@ -1,17 +1,18 @@
 """Decodes a line, and checks its values. `where` names a place in the line, in the words of jq."""
 
 import base64
-import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
+from quorate.kv.doubles import parse_double
+
 MAX_NUMBER = 2**63 - 1
 _MAX_SHOWN = 40
-_SECONDS = range(10**9, 10**10)
-"""The years 2001 to 2286 in seconds. As milliseconds they would remove a key without a word."""
+_MIN_DEADLINE_MS = 10**10
+"""In April 1970. A smaller number is in seconds, a duration, or 0 for never; it would lose data."""
 
 
 class LineError(Exception):
@@ -109,12 +110,10 @@ def pairs(value: object, where: str) -> Iterator[tuple[bytes, object, str]]:
 
 
 def score(value: object, where: str) -> float:
-    text = value.text if isinstance(value, _Fraction) else str(value)
-    try:
-        number = float(text)
-    except ValueError:
-        number = math.nan
-    if math.isnan(number) or (math.isinf(number) and "inf" not in text.lower()):
+    """Returns a number, with or without quotes, if `ZADD` would take it."""
+    is_scalar = type(value) in (str, int, _Fraction)
+    number = parse_double(string(value, where)) if is_scalar else None
+    if number is None:
         raise wrong(where, value, 'a number that fits a double, "inf" or "-inf"')
     return number
 
@@ -132,6 +131,8 @@ def deadline_ms(value: object, where: str) -> int | None:
     if value is None:
         return None
     number = whole_number(value, where, "a number of milliseconds since 1970, without quotes")
-    if number in _SECONDS:
-        raise wrong(where, value, "milliseconds since 1970, not seconds")
+    if number < _MIN_DEADLINE_MS:
+        raise wrong(
+            where, value, "milliseconds since 1970, not seconds or a duration; null for never"
+        )
     return number
