@@ -13,7 +13,7 @@ from tests.integration.lossy_proxy import losing_reply
 
 pytestmark = pytest.mark.processes
 
-SERVE_OPTIONS = ("--max-key-bytes", "1000", "--max-value-bytes", "2MiB")
+SERVE_OPTIONS = ("--max-key-bytes", "1000", "--max-value-bytes", "2000000")
 LIBRARY = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
 
 
@@ -43,7 +43,7 @@ def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, t
 
 def test_lost_reply_adds_no_element_twice(one_node, target):
     data = lines({"key": "jobs", "type": "list", "value": list(map(str, range(60_000)))})
-    with losing_reply(one_node.address(1), b"$5\r\n40000\r\n") as port:
+    with losing_reply(one_node.address(1), b"$5\r\n400") as port:
         ended = quorate("import", "-", "--servers", f"127.0.0.1:{port}", stdin=data)
     assert ended.returncode == 0, ended.stderr
     assert target.must("LRANGE", "jobs", 0, -1) == [b"%d" % n for n in range(60_000)]

@@ -39,8 +39,8 @@ def test_keys_and_fields_that_are_extended_survive_a_lag(source, target):
         ):
             source.must(*words.split())
         with running.suspended():
-            begun_ms = source.time_ms()
             source.must("EXEC")
+            begun_ms = source.time_ms()
             eventually(lambda: target.time_ms() > begun_ms + 50, "the first deadlines pass")
         running.press_enter()
         running.succeeds()
@@ -71,7 +71,10 @@ def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
         source.must("SADD", "one", *range(120_000))
         source.must("SUNIONSTORE", "other", "one")
         source.must("WAIT", 1, 0)
-        for words in (("SUNIONSTORE", "too much work", *["one"] * 30), ("SMOVE", "too much work", "small", 5)):
+        for words in (
+            ("SUNIONSTORE", "too much work", *["one"] * 30),
+            ("SMOVE", "too much work", "small", 5),
+        ):
             source.must(*words)
         running.switch()
     assert target.must("GET", "n") == b"15000"
@@ -156,7 +159,9 @@ def test_stream_ends_the_import_or_is_skipped(source, target):
     with Import(source.url, target.servers) as running:
         running.await_caught_up()
         source.must("XADD", "events", "*", "a", 1)
-        assert "'events' cannot be imported: Quorate does not have the type stream" in running.error()
+        assert (
+            "'events' cannot be imported: Quorate does not have the type stream" in running.error()
+        )
     with Import(source.url, target.servers) as running:
         assert running.error().endswith("Nothing was written")
     with Import(source.url, target.servers, "--skip-unsupported") as running:
@@ -178,7 +183,13 @@ def test_libraries_follow_and_high_databases_are_named(target):
             running.await_caught_up()
             source.must("FUNCTION", "DELETE", "old")
             source.must("FUNCTION", "LOAD", library("new", 2))
-            for words in ("SET gone 1", "FLUSHALL", "SELECT 17", "MSET far 1 back 2", "MOVE back 0"):
+            for words in (
+                "SET gone 1",
+                "FLUSHALL",
+                "SELECT 17",
+                "MSET far 1 back 2",
+                "MOVE back 0",
+            ):
                 source.must(*words.split())
             running.switch()
     assert any("'far' of database 17" in line for line in running.lines.seen)
@@ -268,7 +279,9 @@ def test_source_with_tls_and_a_user_with_the_documented_rights(target, tmp_path)
             with Import(url, target.servers, *options, env=variables) as running:
                 assert text in running.error()
         source.must("ACL", "SETUSER", "mover", "+psync")
-        with Import(url, target.servers, *files, "--compare", "--pause-source", 600, env=env) as running:
+        with Import(
+            url, target.servers, *files, "--compare", "--pause-source", 600, env=env
+        ) as running:
             running.await_caught_up()
             source.must("PFADD", "fetched", 1)
             running.switch()

@@ -4,6 +4,7 @@ import pytest
 from tests.importing.random_writes import RandomWrites
 from tests.importing.sources import Client, Import, running_source
 from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -15,14 +16,15 @@ def cluster(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_diskless", "seed"), [("debian", "no", 1), ("redis", "yes", 2), ("valkey", "yes", 3)]
+    ("kind", "is_diskless", "seed"),
+    [("debian", "no", 1), ("redis", "yes", 2), ("valkey", "yes", 3)],
 )
 def test_both_sides_are_equal_at_the_switch(cluster, kind, is_diskless, seed):
     options = ("--repl-diskless-sync", is_diskless, "--repl-backlog-size", "16mb")
     with running_source(*options, kind=kind) as source:
         cluster.start()
         with Client(cluster.address(cluster.leader())) as node:
-            node.must("FLUSHALL")
+            eventually(lambda: node.call("FLUSHALL") == b"OK", "the cluster is empty")
         writes = RandomWrites(source, seed)
         writes.send(1500)
         with Import(source.url, cluster.servers, "--compare") as running:

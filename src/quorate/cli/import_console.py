@@ -14,6 +14,7 @@ from quorate.runtime.clock import monotonic_us
 TERMINAL_INTERVAL_US = 200_000
 LOG_INTERVAL_US = 5_000_000
 """Between two lines of progress, where they are not written over each other."""
+MAX_INTERRUPTION_DELAY_S = 2
 _ERASE_LINE = "\r\x1b[K"
 _STDIN = 0
 
@@ -23,7 +24,7 @@ class ImportConsole:
 
     Args:
         is_live: whether there is a switch, which SIGUSR1 or a line on standard input asks for. Then
-            the first interruption waits for a report of progress, where the state is consistent.
+            the first interruption waits a moment for a report of progress, between two batches.
     """
 
     def __init__(self, *, is_live: bool) -> None:
@@ -40,12 +41,16 @@ class ImportConsole:
             if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup
                 signal.signal(number, self._interrupt)
         if is_live:
+            signal.signal(signal.SIGALRM, self._interrupt)
             signal.signal(signal.SIGUSR1, self._ask_for_switch)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
         if not self._is_patient:
+            self._is_interrupted = False
+            signal.alarm(0)
             raise KeyboardInterrupt
         self._is_patient, self._is_interrupted = False, True
+        signal.alarm(MAX_INTERRUPTION_DELAY_S)
 
     def _ask_for_switch(self, _number: int, _frame: FrameType | None) -> None:
         self._is_switch_asked = True
@@ -53,6 +58,7 @@ class ImportConsole:
     def _check_interruption(self) -> None:
         if self._is_interrupted:
             self._is_interrupted = False
+            signal.alarm(0)
             raise KeyboardInterrupt
 
     @property

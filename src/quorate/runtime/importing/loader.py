@@ -65,9 +65,11 @@ def load_code(
         kind, words = "library", [b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, record.code]
     else:
         kind, words = "script", [b"SCRIPT", b"LOAD", record.code]
+    had_written = target.has_written
     (reply,) = target.write(0, [words])
     if isinstance(reply, bytes):
         return reply
+    target.has_written = had_written
     check_fatal(reply)
     first_line = record.code.partition(b"\n")[0]
     omissions.omit(f"the {kind} that begins with {quoted(first_line)}", str(reply))

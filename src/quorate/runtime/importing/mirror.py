@@ -192,14 +192,12 @@ class Mirror:
         queues, self._queues = self._queues, {}
         for database, queue in queues.items():
             replies = self._target.write(database, [_request(together) for together in queue])
-            has_failed = False
             for together, reply in zip(queue, replies, strict=True):
                 for change, result in zip(together, _results(together, reply), strict=True):
-                    # A later command of the batch may have read what a failed one has left.
-                    if _has_failed(change, result) or (
-                        has_failed and self._is_unequal(change.written + change.read)
+                    # When it was queued, the failure of an earlier command was not known yet.
+                    if _has_failed(change, result) or self._is_unequal(
+                        change.written + change.read
                     ):
-                        has_failed = True
                         self._mark_stale(change.written)
         if not self.deadlines.advance():
             for queue in queues.values():

@@ -101,6 +101,7 @@ class Switch:
         return time.monotonic() - begun
 
     def _attempt(self) -> bool:
+        self._follower.refresh()  # what is done now does not prolong the pause
         begun = time.monotonic()
         if self._plan.pause_s is not None:
             self._paused_until = begun + self._plan.pause_s

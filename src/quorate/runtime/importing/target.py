@@ -46,7 +46,7 @@ class Target:
     """A client with one call at a time. Its methods raise `ClusterLostError`.
 
     Attributes:
-        has_written: whether a write was sent.
+        has_written: whether the cluster may have changed.
     """
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
