@@ -159,22 +159,24 @@ def read_keys(client: Any, names: list[bytes], *, has_field_deadlines: bool) -> 
     kinds = heads[1::2]
     commands = [READS.get(kind, ("GET",)) for kind in kinds]
     values = call(client, [(c[0], name, *c[1:]) for c, name in zip(commands, names, strict=True)])
-    hashes = [n for n, kind in enumerate(kinds) if kind == b"hash" and values[n]]
-    asked = [
-        ("HPEXPIRETIME", names[n], "FIELDS", len(values[n]) // 2, *values[n][::2]) for n in hashes
-    ]
-    field_deadlines = (
-        dict(zip(hashes, call(client, asked), strict=True)) if has_field_deadlines else {}
-    )
+    field_deadlines: dict[int, list[int]] = {n: [] for n in range(len(names))}
+    if has_field_deadlines:
+        asked = [
+            (n, values[n][start : start + 2 * PAGE : 2])
+            for n, kind in enumerate(kinds)
+            if kind == b"hash"
+            for start in range(0, len(values[n]), 2 * PAGE)
+        ]
+        commands = [("HPEXPIRETIME", names[n], "FIELDS", len(part), *part) for n, part in asked]
+        for (n, _), deadlines in zip(asked, call(client, commands), strict=True):
+            field_deadlines[n] += deadlines
     for n, (kind, value) in enumerate(zip(kinds, values, strict=True)):
         if kind == b"set":
             values[n] = set(value)
         elif kind == b"zset":
             values[n] = list(zip(value[::2], map(float, value[1::2]), strict=True))
         elif kind == b"hash":
-            values[n] = set(
-                itertools.zip_longest(value[::2], value[1::2], field_deadlines.get(n, ()))
-            )
+            values[n] = set(itertools.zip_longest(value[::2], value[1::2], field_deadlines[n]))
     return list(zip(heads[::2], kinds, values, strict=True))
 
 

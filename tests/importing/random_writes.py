@@ -16,7 +16,7 @@ INCRBY $s $n; DECRBY $s $n; INCRBYFLOAT $s $f; SETBIT $s $i 1; BITOP XOR $s $s $
 BITFIELD $s OVERFLOW SAT INCRBY i5 $i $n; SET $s $n IFEQ $n; DELIFEQ $s $n; MSETEX 1 $s $v PX $t
 LPUSH $l $m $m; RPUSH $l $m $m $m $m; RPUSH $l $m $v; LPUSHX $l $m; RPUSHX $l $m; LPOP $l; RPOP $l 2
 LSET $l 0 $m; LINSERT $l BEFORE $m $m; LREM $l -1 $m; LTRIM $l 1 20; LMOVE $l $l LEFT RIGHT
-RPOPLPUSH $l $l; LMPOP 2 $l $l LEFT COUNT 2; BLPOP $l 0.001; BLMOVE $l $l RIGHT LEFT 0.001
+RPOPLPUSH $l $l; LMPOP 2 $l $l LEFT COUNT 2; BLPOP $l 0.002; BLMOVE $l $l RIGHT LEFT 0.002
 SORT $l ALPHA STORE $l; SORT $e BY s* GET # GET s* ALPHA STORE $l
 SADD $e $m $m $m $m; SADD $e $n; SREM $e $m; SPOP $e; SPOP $e 2; SMOVE $e $e $m
 SUNIONSTORE $e $e $e; SINTERSTORE $e $e $e; SDIFFSTORE $e $e $e
@@ -26,7 +26,7 @@ HPEXPIRE $h $t GT FIELDS 2 $m $m; HPEXPIRE $h $t NX FIELDS 3 $m $m $m; HPEXPIRE 
 HSETEX $h PX $t FIELDS 2 $m $n $m $v; HSETEX $h KEEPTTL FIELDS 1 $m $n; HGETDEL $h FIELDS 1 $m
 HSETEX $h FNX PX $t FIELDS 1 $m $n; HGETEX $h PX $t FIELDS 1 $m; HGETEX $h PERSIST FIELDS 1 $m
 ZADD $z $f $m $f $m $f $m; ZADD $z GT $f $m; ZADD $z INCR $f $m; ZINCRBY $z $f $m; ZREM $z $m
-ZPOPMIN $z; ZPOPMAX $z 2; ZMPOP 1 $z MIN; BZPOPMIN $z 0.001; ZREMRANGEBYRANK $z 0 0
+ZPOPMIN $z; ZPOPMAX $z 2; ZMPOP 1 $z MIN; BZPOPMIN $z 0.002; ZREMRANGEBYRANK $z 0 0
 ZREMRANGEBYSCORE $z (1 2; ZREMRANGEBYLEX $z [1 [2; ZRANGESTORE $z $z 0 5; ZDIFFSTORE $z 2 $z $z
 ZUNIONSTORE $z 3 $z $z $e WEIGHTS $f $f $f; ZINTERSTORE $z 2 $z $z AGGREGATE MAX
 GEOADD $g $f $f $m; GEOSEARCHSTORE $z $g FROMLONLAT 0 0 BYRADIUS 900 km STOREDIST
@@ -63,7 +63,7 @@ class RandomWrites:
     def _command(self, templates):
         words = [self._word(word) for word in self._rng.choice(templates)]
         # A blocking command would wait for the next turn of the server's timer.
-        is_blocking = words[-1] == "0.001" and not self._client.call("EXISTS", words[1])
+        is_blocking = words[-1] == "0.002" and not self._client.call("EXISTS", words[1])
         return ["PING"] if is_blocking else words
 
     def _word(self, word):

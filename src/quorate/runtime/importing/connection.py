@@ -25,6 +25,8 @@ def is_refusal(error: OSError) -> bool:
 
 
 def reason_of(error: OSError) -> str:
+    if isinstance(error, TimeoutError) and "handshake" in str(error):
+        return "it does not answer the handshake, so perhaps it does not speak TLS"
     return tls_problem(error) or error.strerror or str(error)
 
 
