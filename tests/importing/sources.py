@@ -40,7 +40,13 @@ class Client(Connection):
     def contents(self):
         """Returns all keys, read by code that the import does not use."""
         probe = self.call("HPEXPIRETIME", "missing", "FIELDS", 1, "field")
-        return keys_of_server(self.must, range(16), has_field_deadlines=probe == [-2])
+
+        # A source still lists a hash whose fields have all expired, until it frees them.
+        def execute(*words):
+            return [] if words[-2:] == ("FIELDS", 0) else self.must(*words)
+
+        keys = keys_of_server(execute, range(16), has_field_deadlines=probe == [-2])
+        return {name: key for name, key in keys.items() if key.value != {}}
 
     def info(self, name):
         lines = self.must("INFO").decode().splitlines()
