@@ -24,7 +24,10 @@ from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
+from quorate.runtime.archiving.archiver import Archiver
+from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.ask import AccessRefusedError
+from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.connection_log import ConnectionLog
@@ -96,6 +99,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         settings: limits and timeouts.
         tls: None for plain text.
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
+        archive: None for no archive.
     """
 
     node: NodeId
@@ -112,6 +116,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""
+    archive: ArchiveSettings | None = None
 
     @property
     def segment_size(self) -> int:
@@ -287,9 +292,11 @@ async def _run(
         peers=links,
         log=log_writer,
         snapshots=snapshot_worker,
+        backups=BackupWorker(store, loop),
         save_users=store.remember_users,
         tls=tls,
     )
+    archiver = None if config.archive is None else Archiver(config.archive, node, store)
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)
@@ -305,6 +312,8 @@ async def _run(
             await peers.accept(links.incoming_protocol)
             _log_start(info, identity.node)
             driver.start()
+            if archiver is not None:
+                archiver.start()
             if is_founding:
                 await _found(config, driver, identity, partial(_access, config, tls), stop)
             await stop.wait()
@@ -312,6 +321,8 @@ async def _run(
     driver.stop()
     peers.close()
     await links.close()
+    if archiver is not None:
+        await archiver.stop(writes_rest=stop.failure is None)
     if stop.failure is not None:
         raise stop.failure
     log.info("node %d has stopped", identity.node)
