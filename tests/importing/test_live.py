@@ -39,8 +39,8 @@ def test_keys_and_fields_that_are_extended_survive_a_lag(source, target):
         ):
             source.must(*words.split())
         with running.suspended():
-            begun_ms = source.time_ms()
             source.must("EXEC")
+            begun_ms = source.time_ms()
             eventually(lambda: target.time_ms() > begun_ms + 50, "the first deadlines pass")
         running.press_enter()
         running.succeeds()

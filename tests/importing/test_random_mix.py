@@ -4,6 +4,7 @@ import pytest
 from tests.importing.random_writes import RandomWrites
 from tests.importing.sources import Client, Import, running_source
 from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -23,7 +24,7 @@ def test_both_sides_are_equal_at_the_switch(cluster, kind, is_diskless, seed):
     with running_source(*options, kind=kind) as source:
         cluster.start()
         with Client(cluster.address(cluster.leader())) as node:
-            node.must("FLUSHALL")
+            eventually(lambda: node.call("FLUSHALL") == b"OK", "the cluster is empty")
         writes = RandomWrites(source, seed)
         writes.send(1500)
         with Import(source.url, cluster.servers, "--compare") as running:
