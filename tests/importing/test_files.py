@@ -53,7 +53,7 @@ def test_cluster_with_keys_needs_replace(target):
     target.must("MSET", "kept", 1, "jobs", 2)
     data = lines(
         {"key": "jobs", "type": "list", "value": ["a"]},
-        {"key": "old", "value": "x", "expires_at_ms": 5},
+        {"key": "old", "value": "x", "expires_at_ms": 10**12},
     )
     assert "has 2 keys" in error_of(run(target, "-", stdin=data))
     assert b"1 key had expired" in run(target, "-", "--replace", stdin=data).stdout
