@@ -3,12 +3,14 @@
 import pytest
 from msgspec.structs import replace
 from tests.cli import fake_servers
+from tests.node.cluster import SECOND
+from tests.node.cluster import Cluster as Nodes
 
 from quorate.cli.errors import CommandFailure
 from quorate.cli.survey import Survey
 from quorate.cli.upgrade_verdict import Release, judge
 from quorate.node.status import LinkStatus, SnapshotProgress
-from quorate.wire.announcement import Levels
+from quorate.wire.announcement import LEVELS, Levels
 
 RELEASE = Release("0.1.0", Levels(1, 6))
 SNAPSHOT = SnapshotProgress(90, 0, 1000, to=3)
@@ -190,3 +192,28 @@ def test_a_node_that_is_no_member():
 def test_no_node_answers():
     verdict = judge(Survey([], {}), Survey([], {}), RELEASE)
     assert (verdict.is_safe, verdict.step, verdict.members) == (False, None, [])
+
+
+def test_a_leader_whose_disk_has_stalled_needs_both_followers():
+    """Such a leader goes on committing with its followers, and the check let one of them stop."""
+    nodes = Nodes()
+    leader = nodes.run_until_led()
+    nodes.run(SECOND)
+    follower = nodes.followers[0]
+    client = leader.connect()
+
+    def write_and_survey():
+        client.send("SET", "k", "v")
+        nodes.run(SECOND)
+        return Survey([server.node.status() for server in nodes.up], {})
+
+    write_and_survey()
+    leader.disk.is_stalled = True
+    earlier, later = write_and_survey(), write_and_survey()
+    assert client.take_replies() == [b"OK"] * 3
+    verdict = judge(earlier, later, Release("1.2.3", LEVELS), follower.me)
+    assert verdict.obstacles == [f"node {leader.me} is waiting for its disk"]
+
+    nodes.crash(follower)
+    write_and_survey()
+    assert client.take_replies() == []

@@ -92,6 +92,7 @@ def test_the_status_of_each_node(cluster):
             "last_applied": 8,
             "last_index": 8,
             "last_term": 1,
+            "durable_index": 8,
             "raft_state_bytes": server.disk.size,
             "snapshot_index": 0,
             "snapshot_bytes": 0,

@@ -72,10 +72,17 @@ def _trouble(
     is_following = member.is_in_touch and (status.leader, status.term) == (leader.id, leader.term)
     if status is not leader and not is_following:
         return "is not in touch with the leader"
-    stored = leader.last_index if status is leader else member.match_index or 0
-    if goal is not None and (stored < goal.last_index or status.last_applied < goal.commit_index):
-        return "is catching up"
-    return ""
+    return "" if goal is None else _lag(member, status, goal)
+
+
+def _lag(member: MemberStatus, status: NodeStatus, goal: NodeStatus) -> str:
+    """Says why a member lacks entries that the leader had at the earlier survey, if it does."""
+    if status.id != goal.id:
+        if (member.match_index or 0) < goal.last_index:
+            return "is catching up"
+    elif status.durable_index is not None and status.durable_index < goal.last_index:
+        return "is waiting for its disk"  # a leader commits without it while all followers run
+    return "is catching up" if status.last_applied < goal.commit_index else ""
 
 
 def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:

@@ -135,6 +135,7 @@ class Overview:
             last_applied=self._replica.state.last_applied,
             last_index=raft.last_index,
             last_term=raft.last_term,
+            durable_index=raft.durable_index,
             raft_state_bytes=self._replica.raft_state_bytes,
             snapshot_index=raft.snapshot.index,
             snapshot_bytes=raft.snapshot_size,

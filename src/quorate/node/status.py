@@ -156,6 +156,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
         archive: None without `--archive`.
+        durable_index: up to which index its disk holds the log; None from an earlier release.
     """
 
     id: int
@@ -197,6 +198,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     tls_mode: str = "off"
     certificates: tuple[CertificateStatus, ...] = ()
     archive: ArchiveStatus | None = None
+    durable_index: int | None = None
 
 
 class Statistics(msgspec.Struct):
