@@ -1,9 +1,10 @@
 """`quorate member`: shows and changes the members of a cluster."""
 
 import asyncio
+import contextlib
 import functools
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import click
@@ -16,12 +17,12 @@ from quorate.cli.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.leader_client import LeaderClient, member_of
 from quorate.cli.member_steps import add_member, check_new_node, rejoin_member, remove_member
 from quorate.cli.parameters import NodeNumber, Seconds, show_help_without_command
+from quorate.cli.progress_line import ProgressLine
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.access import Access
 
 _RESTART_GRACE_S = 3.0
 """How long to wait for nodes that were just started."""
-_CLEAR_LINE = "\r\x1b[K"
 _HEADINGS = ("id", "role", "client", "peer", "lacks", "silent", "data id")
 
 _Command = Callable[..., Any]
@@ -49,12 +50,7 @@ def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
         async def run() -> str:
             return await work(LeaderClient(servers, timeout_s=timeout, access=access), **arguments)
 
-        try:
-            text = asyncio.run(run())
-        finally:
-            if sys.stdout.isatty():  # `_show_progress` may have left a line there
-                click.echo(_CLEAR_LINE, nl=False)
-        click.echo(text)
+        click.echo(asyncio.run(run()))
 
     return command
 
@@ -145,7 +141,8 @@ async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
     from the leader, and becomes a voter when it has caught up.
     """
     new = await check_new_node(server, leader, _show_waiting)
-    status = await add_member(leader, new, learner=learner, watch=_show_progress(new.id))
+    with _shown_progress(new.id) as watch:
+        status = await add_member(leader, new, learner=learner, watch=watch)
     known = member_of(status, new.id)
     # A node that was a voter before stays one, even with --learner.
     return f"node {new.id} is a {'voter' if known is not None and known.votes else 'learner'}"
@@ -185,7 +182,8 @@ async def promote(leader: LeaderClient, *, node: int) -> str:
         known = member_of(status, node)
         return known is not None and known.votes and status.configuration_is_committed
 
-    await leader.order(["PROMOTE", node], is_done, _show_progress(node))
+    with _shown_progress(node) as watch:
+        await leader.order(["PROMOTE", node], is_done, watch)
     return f"node {node} is a voter"
 
 
@@ -201,7 +199,8 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
     from the leader.
     """
     new = await check_new_node(server, leader, _show_waiting)
-    return await rejoin_member(leader, new, force=force, watch=_show_progress(new.id))
+    with _shown_progress(new.id) as watch:
+        return await rejoin_member(leader, new, force=force, watch=watch)
 
 
 @member.command()
@@ -270,16 +269,18 @@ def _show_waiting(complaint: str) -> None:
     click.echo(f"waiting: {complaint}", err=True)
 
 
-def _show_progress(node: int) -> Callable[[NodeStatus], None]:
-    """Shows on a terminal how much of the log a learner has."""
+@contextlib.contextmanager
+def _shown_progress(node: int) -> Iterator[Callable[[NodeStatus], None]]:
+    """Gives a function that shows on a terminal how much of the log a learner has."""
+    line = ProgressLine()
 
     def show(status: NodeStatus) -> None:
         known = member_of(status, node)
-        if sys.stdout.isatty() and known is not None and known.match_index is not None:
-            text = f"node {node}: has {known.match_index} of {status.last_index} entries"
-            click.echo(f"{_CLEAR_LINE}{text}", nl=False)
+        if known is not None and known.match_index is not None:
+            line.show(f"node {node}: has {known.match_index} of {status.last_index} entries")
 
-    return show
+    with contextlib.closing(line):
+        yield show
 
 
 async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatus], bool]) -> None:

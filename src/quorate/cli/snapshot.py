@@ -1,7 +1,7 @@
 """`quorate snapshot`: has nodes take a snapshot, and waits until it is durable."""
 
 import asyncio
-import sys
+import contextlib
 from collections.abc import AsyncIterator
 
 import click
@@ -10,6 +10,7 @@ from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import format_bytes
 from quorate.cli.parameters import Seconds
+from quorate.cli.progress_line import ProgressLine
 from quorate.cli.status import format_progress
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
@@ -20,7 +21,6 @@ _ANSWER_TIMEOUT_S = 2.0
 _POLL_S = 0.1
 _MAX_SILENT_POLLS = 5
 """After this many polls in a row without an answer, a node counts as stopped."""
-_CLEAR_LINE = "\r\x1b[K"
 
 
 @click.command()
@@ -58,14 +58,9 @@ async def _take_snapshots(servers: tuple[str, ...], access: Access, timeout_s: f
 
 async def _take_snapshot(server: str, access: Access, timeout_s: float) -> None:
     """Has one node take a snapshot, and prints the progress on a terminal and the result."""
-    is_terminal = sys.stdout.isatty()
-    try:
+    with contextlib.closing(ProgressLine()) as line:
         async for status in _follow(server, access, timeout_s):
-            if is_terminal:
-                click.echo(f"{_CLEAR_LINE}node {status.id}: {_stage(status)}", nl=False)
-    finally:
-        if is_terminal:
-            click.echo(_CLEAR_LINE, nl=False)
+            line.show(f"node {status.id}: {_stage(status)}")
     click.echo(
         f"node {status.id}: snapshot up to index {status.snapshot_index}, "
         f"{format_bytes(status.snapshot_bytes)}"
