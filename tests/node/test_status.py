@@ -84,6 +84,7 @@ def test_the_status_of_each_node(cluster):
         assert status(cluster, server) == {
             "tls_mode": "off",
             "certificates": [],
+            "archive": None,
             "id": server.me,
             "role": "leader" if server is leader else "follower",
             "term": 1,
