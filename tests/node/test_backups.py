@@ -8,6 +8,7 @@ from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from tests.storage.backups import state_in, values_in
 
 from quorate.node.backups import IDLE_US, PIECE_BYTES, PIECES_AT_A_TIME
+from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import LEVELS
 
 BEGIN, PROGRESS, READ = (("QUORATE.BACKUP", word) for word in ("begin", "progress", "read"))
@@ -95,6 +96,27 @@ def test_node_that_is_cut_off_hands_out_nothing(cluster, role):
     cluster.isolate(server.me)
     assert str(call(cluster, client, *BEGIN)).startswith("UNAVAILABLE")
     assert "has no backup" in str(call(cluster, client, *READ))
+
+
+def test_time_in_which_begin_waits_is_not_silence_of_the_client():
+    """With a long `--command-timeout-s`, such a backup was dropped as soon as it had begun."""
+    cluster = Cluster(limits=NodeLimits(command_timeout_us=3 * IDLE_US))
+    cluster.run_until_led()
+    server = cluster.followers[0]
+    client = server.connect()
+    cluster.isolate(server.me)
+    client.send(*BEGIN)
+    cluster.run(IDLE_US)
+    cluster.heal()
+    cluster.run(5 * SECOND)
+    assert client.take_replies() == [b"OK"]
+    fetch(cluster, client, wait_until_ready(cluster, client))
+
+
+def test_client_that_stalls_right_after_begin(cluster):
+    assert call(cluster, cluster.leader.connect(), *BEGIN) == b"OK"
+    cluster.run(IDLE_US)
+    assert call(cluster, cluster.leader.connect(), *BEGIN) == b"OK"
 
 
 def test_snapshot_that_began_earlier_is_not_enough(cluster):

@@ -43,6 +43,8 @@ PIECES_AT_A_TIME = 16
 """Pieces that are read from the disk together. Less than twice as many wait in memory."""
 IDLE_US = 30_000_000
 """A backup ends when its client has sent none of its commands for this time."""
+_NOT_TIMED = 0
+"""The deadline after a `BEGIN`, whose read may have taken long: the next turn starts the time."""
 
 TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
 
@@ -113,7 +115,7 @@ class Backups:
     # ------------------------------------------------------------------ commands
 
     def begin(
-        self, connection: Connection, words: list[bytes], check: Callable[[], None], now: int
+        self, connection: Connection, words: list[bytes], check: Callable[[], None]
     ) -> Read | None:
         """Returns the read of a `BEGIN`; None for any other call.
 
@@ -122,14 +124,13 @@ class Backups:
             words: the call.
             check: raises `CommandError` unless the user may take a backup. It is called after the
                 read, when this node knows the present users.
-            now: the present time.
         """
         if words[1].upper() != b"BEGIN":
             return None
-        return Read(EMPTY_QUERY, partial(self._begin_confirmed, connection, check, now))
+        return Read(EMPTY_QUERY, partial(self._begin_confirmed, connection, check))
 
     def _begin_confirmed(
-        self, connection: Connection, check: Callable[[], None], now: int, _result: Reply
+        self, connection: Connection, check: Callable[[], None], _result: Reply
     ) -> Reply:
         try:
             check()
@@ -140,7 +141,7 @@ class Backups:
             return _BUSY
         index = self._replica.state.last_applied
         self._download = _Download(next(self._numbers), connection, index)
-        self.deadline = now + IDLE_US
+        self.deadline = _NOT_TIMED
         if self._replica.raft.snapshot.index < index:
             self._replica.request_snapshot()
         return OK
@@ -250,7 +251,9 @@ class Backups:
     def expire(self, now: int) -> None:
         """Ends the backup if its client has stalled."""
         download = self._download
-        if download is not None and self.deadline is not None and now >= self.deadline:
+        if self.deadline == _NOT_TIMED:
+            self.deadline = now + IDLE_US
+        elif download is not None and self.deadline is not None and now >= self.deadline:
             self._log_lines.append(
                 f"the backup for {describe_client(download.connection)} was dropped: nothing has "
                 f"moved for {IDLE_US // 1_000_000} s"

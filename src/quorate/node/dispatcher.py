@@ -289,7 +289,7 @@ class Dispatcher:
         command.syntax.check_length(words)
         size = pending_bytes(words)
         check = partial(self._guard.check, connection, command, words, now)
-        read = self._backups.begin(connection, words, check, now)
+        read = self._backups.begin(connection, words, check)
         if read is not None:
             slot = self._pending.add(connection, read, size=size, now=now)
             slot.measure(command, words, size)
