@@ -33,7 +33,7 @@ def test_all_members_are_found_from_one(quorate, cluster):
 def test_it_waits_for_the_node_that_was_restarted(quorate, cluster, servers):
     statuses = asyncio.run(cluster.statuses())
     down, other = [status.id for status in statuses if status.role != "leader"][:2]
-    check = ("upgrade", "--check", servers)
+    check = ("upgrade", "--check", servers, f"--timeout={HANG_S / 4}")
     cluster.kill(down)
     ended = quorate(*check, f"--node={other}")
     assert ended.returncode == 1
