@@ -179,3 +179,33 @@ def test_store_that_hangs_holds_up_neither_clients_nor_the_end(start_cluster, mo
             cluster.local.begin_stop(1)
             eventually(cluster.local.take_exits, "the node ends")
     assert re.search("ending before the archive has .*\n.*node 1 has stopped", cluster.log(1))
+
+
+def test_node_on_an_old_copy_of_its_data_leaves_the_archive_alone(tmp_path):
+    """Its entries were appended to those of the other history, and a restore mixed the two."""
+    folder, copy = tmp_path / "archive", tmp_path / "copy"
+    options = (*SMALL_LOG, f"--archive={folder}")
+    with Cluster(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
+        cluster.start()
+        write(cluster, 2)
+        with cluster.paused(1):
+            shutil.copytree(cluster.local.data_dir(1), copy)
+        index, digest = write(cluster, 10)
+        wait_until_archived(cluster, index)
+        cluster.kill(1)
+        shutil.rmtree(cluster.local.data_dir(1))
+        copy.rename(cluster.local.data_dir(1))
+        files = sorted(folder.rglob("*.log"))
+        cluster.restart(1)
+        last, _ = write(cluster)
+
+        def verdict():
+            archive = cluster.status(1).archive
+            return (archive.trouble or archive.restorable_index >= last) and archive
+
+        archive = eventually(verdict, "the node has looked at the archive")
+        assert "has other entries than this node" in archive.trouble
+        assert archive.restorable_index == 0
+    assert sorted(folder.rglob("*.log")) == files
+    check_is_whole(folder)
+    assert restored_digest(folder, index, tmp_path) == digest

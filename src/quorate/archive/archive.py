@@ -11,10 +11,11 @@ import msgspec
 
 from quorate.archive import names
 from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
-from quorate.archive.errors import DamageError, reading
+from quorate.archive.errors import DamageError, LaterReleaseError, reading
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
 from quorate.archive.piece_file import PieceContents, decode_piece, encode_piece
+from quorate.raft.entry import Entry
 from quorate.replica.replicated_state import decode_section
 from quorate.storage.disk import Readable
 from quorate.storage.readables import ReadableBytes
@@ -67,6 +68,16 @@ class Archive:
         if data is None:
             raise DamageError(f"{self.location_of(piece)} was removed while the archive was read")
         return decode_piece(data, piece, self.location_of(piece))
+
+    def find_entry(self, index: int) -> Entry | None:
+        """Reads an entry from the piece that ends next; None if that has none that can be read."""
+        piece = next(self.pieces(ending_from=index), None)
+        if piece is None or piece.first > index:
+            return None
+        try:
+            return self.read_piece(piece).entries[index - piece.first]
+        except (DamageError, LaterReleaseError):
+            return None
 
     def open_snapshot(
         self, snapshot: ArchivedSnapshot

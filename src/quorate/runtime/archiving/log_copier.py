@@ -1,6 +1,7 @@
 """Lists the archive, adds the committed entries that it lacks, and holds those in the log."""
 
 from functools import partial
+from typing import NoReturn
 
 from quorate.archive.archive import Archive
 from quorate.archive.clock_offset import ClockComparison
@@ -38,6 +39,7 @@ class LogCopier:
         self._replica, self._raft = node.replica, node.raft
         self._bookmark: Bookmark | None = None
         self._logged_at_listing = 0
+        self._compared_index = 0
         self._has_label = False
 
     @property
@@ -62,12 +64,13 @@ class LogCopier:
         )
         view = self.view = self.view.with_listing(listing)
         if view.is_of_another_cluster(self._known_writers):
-            self.view, self._bookmark, self.is_writer = ArchiveView(), None, False
-            raise ArchiveError(
+            self._refuse(
                 f"another cluster with the id {self.archive.cluster_id} has written "
-                f"{self.archive.location}: move that archive away, or give another --archive"
+                f"{self.archive.location}"
             )
         if listing.is_whole:
+            self._compared_index = 0
+            await self._compare_histories()
             last, self._has_label = view.last_piece, False
             self.is_writer = self._raft.is_leader if last is None else last.writer == self.writer
         else:
@@ -82,6 +85,7 @@ class LogCopier:
     async def write(self) -> None:
         """Adds the entries that are committed now."""
         assert self._bookmark is not None, "a listing comes first"
+        await self._compare_histories()
         if not self._has_label:
             await in_background(self.archive.add_label)
             self._has_label = True
@@ -92,8 +96,31 @@ class LogCopier:
             contents = PieceContents(entries, self.clock.offsets(first_term=entries[0].term))
             piece = await in_background(partial(self.archive.add_piece, contents, self.writer))
             self.view.add_piece(piece)
+            self._compared_index = max(self._compared_index, piece.last)
             self._bookmark = self._bookmark.with_written(piece)
             self._replica.hold_log(after=self.logged_index)
+
+    async def _compare_histories(self) -> None:
+        """Compares the latest entry that the archive and the node both have.
+
+        The names of writers cannot tell a copy of a data directory from the original.
+        """
+        raft, piece = self._raft, self.view.last_piece
+        index = 0 if piece is None else min(piece.last, raft.commit_index)
+        if index <= max(self._compared_index, raft.log_start.index):
+            return
+        own = raft.committed_entry(index)
+        if await in_background(partial(self.archive.find_entry, index)) not in (None, own):
+            self._refuse(
+                f"{self.archive.location} has other entries than this node, as happens when a "
+                "cluster runs on copies of data directories"
+            )
+        self._compared_index = index
+
+    def _refuse(self, reason: str) -> NoReturn:
+        """Forgets the archive, so that the next listing checks all of it again."""
+        self.view, self._bookmark, self.is_writer = ArchiveView(), None, False
+        raise ArchiveError(f"{reason}: move that archive away, or give another --archive")
 
     @property
     def _known_writers(self) -> set[str]:
