@@ -196,6 +196,17 @@ def test_sizes_from_all_sources(config_file, monkeypatch, text, size):
     assert found() == size
 
 
+def test_never_means_no_limit_on_the_log_that_is_held_for_the_archive():
+    """It meant that nothing was held, so the archive got a gap with the next snapshot."""
+
+    def held(text):
+        given = options(*with_members("--archive=folder", f"--archive-hold={text}"))
+        return server_config(given).settings.raft.max_held_bytes
+
+    assert (held("0"), held("1KiB")) == (0, 1024)
+    assert held("never") > 2**50
+
+
 @pytest.mark.parametrize("text", ["", "-2", "64MB", "64M", "1.5MiB", "MiB", "9" * 16, "1e6", "n"])
 def test_invalid_sizes(text):
     with pytest.raises(click.BadParameter) as caught:

@@ -3,6 +3,7 @@
 import os
 import select
 import signal
+import sys
 import threading
 import time
 from pathlib import Path
@@ -257,11 +258,11 @@ _STOP_MARGIN_S = 6.0
 @click.option(
     "--archive-hold",
     metavar="SIZE",
-    type=Size(unbounded=0),
+    type=Size(unbounded=sys.maxsize),
     default=f"{DEFAULT_ARCHIVE_HOLD_BYTES // 2**20}MiB",
     envvar="QUORATE_ARCHIVE_HOLD",
     help="How much old log this node keeps, in memory and on disk, while the archive lacks it. "
-    "Beyond that, the archive gets a gap.",
+    "Beyond that, the archive gets a gap. With `never`, there is no limit.",
 )
 @click.option(
     "--archive-keep-days",
