@@ -48,6 +48,17 @@ def test_index_jumps_even_if_the_clock_is_wrong():
     assert write(MemoryDisk(), history_of(1).replay(9), date_ms=0) > 10**9
 
 
+def test_two_restores_of_a_cluster_that_was_just_restored_share_no_indices():
+    """Both began a fixed jump after its index, so they gave out the same ids for sessions."""
+
+    def restore_again(seconds_later):
+        replay = history_of(1).replay(9)
+        write(MemoryDisk(), replay)
+        return write(MemoryDisk(), replay, date_ms=DATE_MS + 1000 * seconds_later)
+
+    assert restore_again(70) - restore_again(60) == 10 * 10**6
+
+
 def test_after_a_loss_of_power_the_directory_is_whole_or_no_node_starts_on_it():
     digest = history_of(4).replay(40).machine.digest()
     for operations in itertools.count():

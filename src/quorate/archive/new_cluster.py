@@ -21,7 +21,7 @@ from quorate.storage.users_file import save_users
 from quorate.storage.wal import WriteAheadLog
 
 _LEAST_JUMP = 10**9
-"""For a clock that is behind."""
+"""For a clock that is behind, and for a cluster that was itself restored a moment ago."""
 _FIRST_TERM = 1
 _SECTIONS_PER_PART = 16
 
@@ -54,7 +54,10 @@ def write_new_cluster(
         StorageError: the directory cannot be written.
     """
     state = replay.state
-    index = max(date_ms // 1000 * 1_000_000, replay.index + _LEAST_JUMP)
+    date_us = date_ms // 1000 * 1_000_000
+    index = date_us
+    if index < replay.index + _LEAST_JUMP:  # the date still keeps two such restores apart
+        index = replay.index + _LEAST_JUMP + date_us % _LEAST_JUMP
     state.begin_new_history(index=index, term=_FIRST_TERM)
     metadata = SnapshotMetadata(index, _FIRST_TERM, state.time_ms, Configuration(voters=(member,)))
     snapshots = Snapshots(disk, None)
