@@ -132,6 +132,15 @@ def test_damage_is_named_even_if_other_files_have_the_data():
         ]
 
 
+def test_verifying_since_a_damaged_snapshot_begins_with_the_one_before():
+    """It said that no moment can be restored."""
+    archived = Archived(pieces=[(3, 30)], snapshots=[5, 10, 20])
+    archived.damage(archived.snapshots[2])
+    reader = archived.reader()
+    assert spans_of(verify_archive(reader, since=Moment(index=25))) == [(10, 30)]
+    assert len(reader.damage) == 1
+
+
 def test_objects_of_another_cluster_are_noticed():
     archived = Archived(pieces=[(1, 10)])
     entries = archived.history.entries

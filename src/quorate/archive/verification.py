@@ -49,15 +49,22 @@ def verify_archive(reader: ArchiveReader, *, since: Moment | None = None) -> Fin
     snapshots = reader.archive.snapshots()
     findings = Findings(last_index=snapshots[-1].last if snapshots else 0)
     earlier = [] if since is None else [each for each in snapshots if not since.is_before(each)]
-    if earlier:
-        snapshots = [each for each in snapshots if each.last >= earlier[-1].last]
-    else:
+    first = next((each for each in reversed(earlier) if _begin_with(reader, findings, each)), None)
+    if first is None:
         _begin_with_first_entry(reader, findings)
+    else:
+        snapshots = snapshots[snapshots.index(first) + 1 :]
     for snapshot in snapshots:
         _play(reader, findings, until=snapshot.last)
         _take_snapshot(reader, findings, snapshot)
     _play(reader, findings, until=None)
     return findings
+
+
+def _begin_with(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> bool:
+    """Begins the first span with a snapshot; returns whether that is intact."""
+    _take_snapshot(reader, findings, snapshot)
+    return findings.end is not None
 
 
 def _begin_with_first_entry(reader: ArchiveReader, findings: Findings) -> None:
