@@ -18,6 +18,7 @@ from quorate.runtime.stores.location import open_store
 MAX_TIME_ERROR_MS = 1000
 """How far a moment that is restored by its time may be off."""
 _LONGEST_LAG_MS = 60_000
+_LONGEST_STANDBY_MS = 15_000
 _SHORTEST_PAUSE_MS = 250
 
 
@@ -99,23 +100,18 @@ class Audit:
                 continue
             _, its_story, level = restored
             count = its_story.count(b";")
-            too_new_ms = [append.sent_ms - date_ms for append in appends[:count]]
-            too_old_ms = [date_ms - append.answered_ms for append in appends[count:]]
-            errors_ms.append(max(0, *too_new_ms, *too_old_ms))
-            tolerance_ms = self._tolerance_ms(level, date_ms, appends)
-            if errors_ms[-1] > tolerance_ms or not story.startswith(its_story):
+            too_new_ms = max([0, *(append.sent_ms - date_ms for append in appends[:count])])
+            too_old_ms = max([0, *(date_ms - append.answered_ms for append in appends[count:])])
+            errors_ms.append(max(too_new_ms, too_old_ms))
+            if level == 1:
+                # A term that the writer has not measured gets the clock offset of another one,
+                # which differs by the pauses between the two.
+                too_new_ms -= _paused_ms(appends, date_ms - _LONGEST_STANDBY_MS, date_ms)
+                too_old_ms -= _paused_ms(appends, date_ms, date_ms + _LONGEST_LAG_MS)
+            if max(too_new_ms, too_old_ms) > MAX_TIME_ERROR_MS or not story.startswith(its_story):
                 self.problems.append(f"{date} has {count} appends: off by {errors_ms[-1]} ms")
         errors = ", ".join(map(str, errors_ms))
         print(f"restored by time: {len(errors_ms)} moments, off by {errors} ms")
-
-    @staticmethod
-    def _tolerance_ms(level, date_ms, appends):
-        """An entry of level 1 gets its date when it is archived, and misses pauses until then."""
-        if level > 1:
-            return MAX_TIME_ERROR_MS
-        near = [each for each in appends if abs(each.sent_ms - date_ms) < _LONGEST_LAG_MS]
-        waits_ms = [each.answered_ms - each.sent_ms for each in near]
-        return MAX_TIME_ERROR_MS + sum(wait for wait in waits_ms if wait >= _SHORTEST_PAUSE_MS)
 
     def _restore(self, moment):
         """Returns the restored snapshot's digest, the story that a node on it tells, its level."""
@@ -142,3 +138,10 @@ class Audit:
             machine.kill()
         shutil.rmtree(machine.directory)
         return digest, story, replay.state.level
+
+
+def _paused_ms(appends, first_ms, last_ms):
+    """Returns how long the cluster stood still, in all pauses that touch this time."""
+    near = [each for each in appends if each.answered_ms >= first_ms and each.sent_ms <= last_ms]
+    waits_ms = [each.answered_ms - each.sent_ms for each in near]
+    return sum(wait for wait in waits_ms if wait >= _SHORTEST_PAUSE_MS)

@@ -112,7 +112,6 @@ class Archiver:
             self._complete_at_s = began_at_s
 
     async def _last_round(self) -> None:
-        self._log.clock.measure(monotonic_us(), wall_clock_ms())
         await self._list()
         self._log.is_writer = True
         await self._write()
@@ -124,6 +123,8 @@ class Archiver:
         self._listed_at_s = _now_s()
 
     async def _write(self) -> None:
+        # A term may have begun during the wait and the listing.
+        self._log.clock.measure(monotonic_us(), wall_clock_ms())
         await self._snapshots.begin_if_due(_now_s())
         if self._log.is_writer:
             await self._log.write()
