@@ -11,9 +11,9 @@ _REMOVED_AT_A_TIME = 1000
 def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
     """Removes the objects that no moment of the last `keep_ms` needs.
 
-    That time counts back from the date of the newest snapshot, so one node's wrong clock removes
-    nothing. Snapshots go first: then an interruption leaves no gap between two moments that can be
-    restored.
+    That time counts back from the date of the newest snapshot, which from level 2 on is the
+    cluster's, not one node's. Snapshots go first: then an interruption leaves no gap between two
+    moments that can be restored.
 
     Returns:
         The snapshot with which the archive begins now, if anything was removed.

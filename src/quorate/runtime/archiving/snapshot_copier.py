@@ -110,7 +110,7 @@ class SnapshotCopier:
             self._request_snapshot()
             raise
         self._log.view.add_snapshot(snapshot)
-        if broken_after:
+        if 0 < broken_after < snapshot.last:  # else the gap has opened since the file was chosen
             log.warning(
                 "the archive begins again with a snapshot of index %d: this node did not have the "
                 "entries after %d. `quorate verify` shows whether a gap remains",
