@@ -182,3 +182,14 @@ def test_login_over_tls_by_keyboard(browser, tmp_path):
         browser.press(Keys.ESCAPE)
         browser.click("#account")
         browser.find("h1", "Log in")
+
+
+def test_index_of_a_restored_cluster_has_room(browser, port):
+    """Its 16 digits were drawn over the size of the log."""
+    browser.emulate(width=360, height=700)
+    browser.driver.get(f"http://{port.address}/")
+    browser.find(".node", "leader")
+    assert browser.driver.execute_script("""
+        const applied = document.querySelectorAll(".node dd")[1];
+        applied.textContent = "1,798,237,966,000,124";
+        return applied.scrollWidth <= applied.clientWidth;""")
