@@ -155,3 +155,9 @@ def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_p
 def test_export_takes_a_moment_of_an_archive(quorate, archive):
     ended = quorate("export", "--from", archive, "--at=4", "--match=a")
     assert b'{"db":0,"key":"a","type":"string","value":"2"}' in ended.stdout.splitlines()
+
+
+@pytest.mark.processes
+def test_time_at_level_1_gets_a_warning(quorate, archive):
+    ended = quorate("export", "--from", archive, "--at=2020-09-13T12:26:40Z")
+    assert b"warning: the cluster had level 1" in ended.stderr

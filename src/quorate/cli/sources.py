@@ -126,6 +126,12 @@ def replay_source(source: BackupSource | ArchiveReader, moment: Moment | None) -
         return replay
     with showing_progress(source):
         replay = replay_moment(source, moment or LATEST)
+    if moment is not None and moment.date_ms is not None and replay.state.level == 1:
+        click.echo(
+            "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "
+            "around an outage, the moment can be wrong by its length",
+            err=True,
+        )
     for text in source.damage:
         click.echo(f"quorate: warning: {text}. Other files had the same data", err=True)
     return replay

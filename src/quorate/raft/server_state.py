@@ -290,6 +290,10 @@ class ServerState:
         assert last <= self.commit_index
         return self._log.slice_bytes(first, max_bytes, last=last)
 
+    def has_committed_more_than(self, max_bytes: int, *, after: int) -> bool:
+        """Whether the committed entries after an index, which the log holds, have more bytes."""
+        return self._log.has_more_than(max_bytes, first=after + 1, last=self.commit_index)
+
     def entry_at(self, index: int) -> Entry:
         """Returns an entry that the log holds, committed or not."""
         return self._log.slice(index, index)[0]

@@ -85,12 +85,18 @@ class Archiver:
     async def _run(self) -> None:
         while True:
             if not self._is_member or not (self._log.has_listed or self._knows_writers):
-                pause_s = _POLL_S
+                await asyncio.sleep(_POLL_S)
             elif await self._rounds.run(self._round()):
-                pause_s = WRITE_S
+                await self._wait_for_entries()
             else:
-                pause_s = self._patience_s
-            await asyncio.sleep(pause_s)
+                await asyncio.sleep(self._patience_s)
+
+    async def _wait_for_entries(self) -> None:
+        until_s = _now_s() + WRITE_S
+        while _now_s() < until_s:
+            await asyncio.sleep(_POLL_S)
+            if self._log.is_writer and self._log.has_full_piece:
+                return
 
     async def _round(self) -> None:
         copier, began_at_s, due = self._log, _now_s(), self._raft.commit_index

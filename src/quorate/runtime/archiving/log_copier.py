@@ -56,6 +56,11 @@ class LogCopier:
         """Whether the archive needs a snapshot; see `ArchiveView.is_broken`."""
         return self.view.is_broken(log_start=self._raft.log_start.index)
 
+    @property
+    def has_full_piece(self) -> bool:
+        """Whether so much is not archived that waiting for more would only use up the hold."""
+        return self._raft.has_committed_more_than(PIECE_BYTES, after=self.logged_index)
+
     async def list(self) -> None:
         """Takes in what other nodes have written."""
         logged_before = self.logged_index
