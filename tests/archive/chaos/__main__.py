@@ -16,12 +16,11 @@ from pathlib import Path
 import click
 from tests.archive import s3_server
 from tests.archive.chaos.audit import Audit
-from tests.archive.chaos.faults import Faults
+from tests.archive.chaos.faults import LOG_OF_FIRST_RELEASE, Faults
 from tests.archive.chaos.observer import Observer
 from tests.archive.chaos.stores import open_place
 from tests.archive.chaos.writers import KINDS, STORY, Writers
 from tests.integration.compatibility.released import NoHistoryError, released_program
-from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.machines import Machines
 
@@ -85,10 +84,10 @@ class Run:
         machines = self._machines
         with contextlib.ExitStack() as stack:
             stack.callback(lambda: [machine.kill() for machine in machines.all])
-            machines.found(3, cluster_id="chaos", options=[SHORT_LOG])
+            machines.found(3, cluster_id="chaos", options=[LOG_OF_FIRST_RELEASE])
             self._writers = writers = Writers(machines.servers, self._seed)
-            self._observer = Observer(machines.servers, self._place.location, self._seed)
-            faults = Faults(machines, self._place, self._observer, self._rng, seconds)
+            self._observer = Observer(machines.servers, self._seed)
+            faults = Faults(machines, self._place, self._rng, seconds)
             with self._observer, writers:
                 eventually(lambda: writers.story, "the cluster is written to")
                 faults.upgrade()
@@ -117,7 +116,7 @@ class Run:
     def audit(self, moments, directory):
         """Verifies the archive, and restores some of its moments."""
         audit = Audit(self._place.location, directory)
-        audit.verify(first=self._first, last=self._last, entries_had=self._observer.entries_had)
+        audit.verify(first=self._first, last=self._last)
         notes = audit.restorable(self._observer.notes)
         print(f"noted: {len(self._observer.notes)} states, of {len(notes)} restorable indices")
         dates_ms = [note.date_ms for note in notes if audit.has_date(note.date_ms)]

@@ -39,27 +39,20 @@ class Audit:
         self._directory = directory
         self._findings = verify_archive(ArchiveReader(find_archive(open_store(location))))
 
-    def verify(self, *, first, last, entries_had):
-        """Runs `quorate verify`.
+    def verify(self, *, first, last):
+        """Runs `quorate verify`, which must find neither a gap nor damage.
 
         Args:
             first: the archive has to begin no later than at this index.
             last: it has to reach this index.
-            entries_had: by archiving nodes. A gap needs an entry that is not among them.
         """
         ended = Machines.quorate("verify", self._location)
         print(ended.stdout, end="")
-        spans, gaps = self._findings.spans, self._findings.gaps
-        if ended.returncode != bool(gaps) or "damage:" in ended.stdout:
+        spans = self._findings.spans
+        if ended.returncode != 0:
             self.problems.append(f"verify has ended with status {ended.returncode}: {ended.stderr}")
         if not spans or spans[0].first.index > first or spans[-1].last.index < last:
             self.problems.append(f"the archive does not reach from index {first} to {last}")
-        for begin, end in gaps:
-            # The next span begins with a snapshot, which needs no entry of its index.
-            if lacked := set(range(begin, end + 2)) - entries_had:
-                print(f"the gap from {begin}: no archiving node had {len(lacked)} of its entries")
-            else:
-                self.problems.append(f"archiving nodes had all entries from {begin} to {end}")
 
     def restorable(self, notes):
         """Returns a note of each index that is in no gap, after it has compared equal indices."""

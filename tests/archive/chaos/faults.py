@@ -9,9 +9,15 @@ from tests.integration.compatibility.rolling import SHORT_LOG
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.machines import QUORATE
 
-UPGRADES_AT = (0.2, 0.35)
-LEVEL_AT = 0.5
+UPGRADES_AT = (0.15, 0.3)
+LEVEL_AT = 0.45
 """When the second and the third node are upgraded and the level is raised, as shares of the run."""
+LOG_OF_FIRST_RELEASE = "--max-raft-state=4MiB"
+"""That release holds no log for an archive. With this much, a restarted node needs no snapshot."""
+
+
+def _log_option(machine):
+    return SHORT_LOG if machine.program == QUORATE else LOG_OF_FIRST_RELEASE
 
 
 class Faults:
@@ -20,7 +26,6 @@ class Faults:
     Args:
         machines: with the nodes.
         store: the place of the archive.
-        observer: is asked before a disk is destroyed.
         rng: chooses faults, nodes and pauses.
         seconds: the length of the run; pauses grow with it.
 
@@ -28,11 +33,10 @@ class Faults:
         done: how often each thing has happened.
     """
 
-    def __init__(self, machines, store, observer, rng, seconds):
+    def __init__(self, machines, store, rng, seconds):
         self.done = Counter()
         self._machines = machines
         self._store = store
-        self._observer = observer
         self._rng = rng
         self._seconds = seconds
         self._longest_pause_s = min(4.0, seconds / 30)
@@ -88,7 +92,7 @@ class Faults:
         machine.stop()
         machine.program = QUORATE
         machine.serve_options = (f"--archive={self._store.location}", "--enable-debug-command")
-        machine.start(SHORT_LOG)
+        machine.start(_log_option(machine))
         self._settle()
 
     def _raise_level(self):
@@ -132,7 +136,7 @@ class Faults:
             machine.kill()
         self._pause()
         for machine in victims:
-            machine.start(SHORT_LOG)
+            machine.start(_log_option(machine))
 
     def _lose_disk(self):
         machine = self._destroy_one()
@@ -148,15 +152,18 @@ class Faults:
         self._machines.member("add", machine.client, servers=self._others(machine))
 
     def _destroy_one(self):
-        machine = self._rng.choice(self._machines.all)
-        self._observer.before_destruction(machine.data_id)
+        """Until all nodes archive, one disk may be the only one that holds some entries for it."""
+        old = [machine for machine in self._machines.all if machine.program != QUORATE]
+        machine = self._rng.choice(old or self._machines.all)
         machine.kill()
         machine.lose_data()
         self._pause()
         return machine
 
     def _start_empty(self, machine):
-        machine.start(SHORT_LOG, *(f"--join={other.client}" for other in self._others(machine)))
+        machine.start(
+            _log_option(machine), *(f"--join={other.client}" for other in self._others(machine))
+        )
 
     def _cut_store_off(self):
         """The nodes have to hold their logs meanwhile; often one of them is restarted too."""

@@ -106,7 +106,9 @@ class Archiver:
         if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
             await self._list()
         if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
-            if not copier.logged_index < min(due, copier.view.last_index):
+            if self._rounds.trouble:  # the writer had its time during the pause after the failure
+                await self._list()
+            elif copier.logged_index >= min(due, copier.view.last_index):
                 # Otherwise the writer has gone on behind entries that it did not have.
                 await asyncio.sleep(self._patience_s)
                 await self._list()
