@@ -15,6 +15,12 @@ pytestmark = pytest.mark.processes
 
 SERVE_OPTIONS = ("--max-key-bytes", "1000", "--max-value-bytes", "2000000")
 LIBRARY = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
+LATE_FIELD = {
+    "key": "late",
+    "type": "hash",
+    "value": dict.fromkeys(map(str, range(2500)), ""),
+    "fields_expire_at_ms": {"2499": 2**46},
+}
 
 
 def run(target, source, *options, stdin=b""):
@@ -60,6 +66,16 @@ def test_cluster_with_keys_needs_replace(target):
     assert (target.must("GET", "kept"), target.must("LRANGE", "jobs", 0, -1)) == (b"1", [b"a"])
 
 
+def test_later_line_of_a_key_holds_even_if_it_has_expired(target):
+    data = lines(
+        {"key": "k", "value": "earlier"},
+        {"key": "k", "value": "later", "expires_at_ms": 10**12},
+        {"key": "k" * 1001, "value": "", "expires_at_ms": 10**12},
+    )
+    assert run(target, "-", stdin=data).returncode == 0
+    assert target.must("DBSIZE") == 0
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("last", "text"),
@@ -68,8 +84,9 @@ def test_cluster_with_keys_needs_replace(target):
         (lines({"db": 16, "key": "far", "value": ""}), "'far' of database 16"),
         (lines({"key": "k" * 1001, "value": ""}), "--max-key-bytes"),
         (lines({"key": "s", "type": "set", "value": ["m" * 2**22]}), "--max-value-bytes"),
+        (lines(LATE_FIELD), "'late' cannot be imported: one of its fields expires after"),
     ],
-    ids=["damage", "database", "key", "member"],
+    ids=["damage", "database", "key", "member", "field"],
 )
 def test_file_is_checked_before_anything_is_written(target, tmp_path, last, text):
     path = tmp_path / "data.jsonl"
@@ -85,14 +102,15 @@ def test_skipped_keys_are_named_and_leave_no_part(target):
     data = lines(
         {"type": "library", "value": "#!lua name=broken\nno Lua"},
         {"key": "wide", "type": "list", "value": elements},
+        LATE_FIELD,
         {"key": "fine", "value": "1"},
         {"db": 16, "key": "\x1b[2J", "value": ""},
     )
     ended = run(target, "-", "--skip-unsupported", stdin=data)
     assert ended.returncode == 0, ended.stderr
     assert b"imported 1 key" in ended.stdout
-    assert b"skipped: 3" in ended.stdout
-    for name in (b"name=broken", b"'wide'", rb"'\x1b[2J' of database 16"):
+    assert b"skipped: 4" in ended.stdout
+    for name in (b"name=broken", b"'wide'", b"'late'", rb"'\x1b[2J' of database 16"):
         assert ended.stderr.count(name) == 1
     assert target.must("KEYS", "*") == [b"fine"]
 

@@ -17,7 +17,7 @@ _command = partial(FIELD_EXPIRY.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 _FIELDS: Final = "FIELDS numfields field [field ...]"
 _IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"
-_LATEST_MS: Final = 2**46 - 1
+LATEST_FIELD_DEADLINE_MS: Final = 2**46 - 1
 _SECOND_MS: Final = 1000
 _READ_STEPS: Final = 8
 _CHANGE_STEPS: Final = 20
@@ -102,7 +102,7 @@ def _expire(
     deadline_ms = start_ms + parse_integer(words[1]) * unit_ms
     if deadline_ms < start_ms:
         raise CommandError("invalid expire time, must be >= 0")
-    if deadline_ms > _LATEST_MS:
+    if deadline_ms > LATEST_FIELD_DEADLINE_MS:
         raise CommandError(f"invalid expire time in '{command}' command")
     condition = words[2].upper()
     rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]

@@ -2,6 +2,7 @@
 
 from itertools import chain
 
+from quorate.kv.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.transfer.records import (
     HashRecord,
@@ -20,13 +21,17 @@ STRING_PIECE_BYTES = 1024 * 1024
 
 
 def obstacle_of(record: KeyRecord) -> str | None:
-    """Returns why no cluster can take a key; None if a cluster with suitable limits can."""
+    """Returns why no cluster can take a record; None if a cluster with suitable limits can."""
     if record.database >= DATABASES:
         return f"Quorate has the databases 0 to {DATABASES - 1}"
     if isinstance(record, UnsupportedRecord):
         return f"Quorate does not have the type {record.type_name}"
     if isinstance(record, StringRecord) and len(record.value) > LARGEST_VALUE_BYTES:
         return f"it has {len(record.value):,} bytes, and a string at most {LARGEST_VALUE_BYTES:,}"
+    if isinstance(record, HashRecord) and any(
+        deadline_ms > LATEST_FIELD_DEADLINE_MS for deadline_ms in record.field_deadlines_ms.values()
+    ):
+        return "one of its fields expires after the year 4199, the latest for a field"
     return None
 
 

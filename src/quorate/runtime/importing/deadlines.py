@@ -15,6 +15,7 @@ import sqlite3
 from collections.abc import Iterable
 from itertools import groupby
 
+from quorate.kv.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.runtime.importing.ledger import KeySet, Table
 from quorate.runtime.importing.reports import Console, counted
 from quorate.runtime.importing.target import Target, check_fatal
@@ -22,8 +23,8 @@ from quorate.transfer.loading import Words
 from quorate.transfer.translation import Key
 
 HOLD_MS = 120_000
-HELD = b"%d" % (2**46 - 1)
-"""The latest deadline that a field can have, in the year 4199."""
+HELD = b"%d" % LATEST_FIELD_DEADLINE_MS
+"""In the year 4199."""
 _STEPS = 24
 """The span of held deadlines moves on after this part of its length. That is also the margin for
 clocks of nodes that differ."""

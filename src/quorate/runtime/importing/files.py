@@ -106,7 +106,9 @@ def import_file(
                 libraries += isinstance(record, LibraryRecord)
                 scripts += not isinstance(record, LibraryRecord)
         elif record.deadline_ms is not None and record.deadline_ms <= now_ms:
-            expired += record.is_first
+            if record.is_first:
+                expired += 1
+                loader.delete((record.database, record.key))
         else:
             keys += record.is_first
             loader.add(record)

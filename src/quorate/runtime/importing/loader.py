@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 
+from quorate.kv.keyspace import DATABASES
 from quorate.ordered.runs import MAX_RUN_COMMANDS
 from quorate.runtime.importing.reports import Console, Omissions, counted, named, quoted
 from quorate.runtime.importing.target import Target, check_fatal
@@ -24,6 +25,7 @@ def check(records: Iterable[Record], target: Target, omissions: Omissions, conso
     """
     keys = obstacles = 0
     first: tuple[Key, str] | None = None
+    last: Key | None = None  # with an obstacle
     with_longest_name = with_longest_member = (0, b"")
     longest = b""
     for number, record in enumerate(records):
@@ -34,8 +36,8 @@ def check(records: Iterable[Record], target: Target, omissions: Omissions, conso
         keys += record.is_first
         key = record.database, record.key
         if (obstacle := obstacle_of(record)) is not None:
-            obstacles += record.is_first
-            first = first or (key, obstacle)
+            obstacles += key != last
+            first, last = first or (key, obstacle), key
             continue
         if len(record.key) > len(with_longest_name[1]):
             with_longest_name = key
@@ -108,19 +110,34 @@ class Loader:
         self._sent: tuple[int, list[Words]] | None = None
 
     def add(self, record: KeyRecord) -> None:
-        database = record.database
         if record.is_first:
-            if database != self._key[0]:
-                self._send()
-            self._key, self._is_skipped = (database, record.key), False
+            self._begin((record.database, record.key))
         if self._is_skipped:
             return
-        if (obstacle := obstacle_of(record)) is not None:
-            self._is_skipped = True
-            self._skip(self._key, obstacle)
+        if (obstacle := obstacle_of(record)) is None:
+            self._queue(commands_for(record, may_exist=self._may_exist))
             return
-        for words in commands_for(record, may_exist=self._may_exist):
-            self._batch.append(self._prepare(database, words))
+        if not record.is_first:
+            self.flush()
+            if self._is_skipped:  # the cluster has refused an earlier part
+                return
+            self.delete(self._key)
+        self._is_skipped = True
+        self._skip(self._key, obstacle)
+
+    def delete(self, key: Key) -> None:
+        if key[0] < DATABASES:
+            self._begin(key)
+            self._queue([[b"DEL", key[1]]])
+
+    def _begin(self, key: Key) -> None:
+        if key[0] != self._key[0]:
+            self._send()
+        self._key, self._is_skipped = key, False
+
+    def _queue(self, commands: list[Words]) -> None:
+        for words in commands:
+            self._batch.append(self._prepare(self._key[0], words))
             self._batch_bytes += size_of(words) + _BYTES_PER_WORD * len(words)
         if len(self._batch) >= _BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
             self._send()
@@ -146,7 +163,8 @@ class Loader:
         for words, reply in zip(commands, self._target.await_replies(), strict=True):
             if isinstance(reply, Exception):
                 check_fatal(reply)
-                refused.setdefault(words[1], str(reply))
+                if words[0] != b"DEL":  # the cluster has no key with a name that it refuses
+                    refused.setdefault(words[1], str(reply))
         if not refused:
             return
         if database == self._key[0]:
