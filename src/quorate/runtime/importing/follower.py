@@ -176,6 +176,10 @@ class Follower:
         for each in fetched:
             mirror.foreign.discard(each.key)
             mirror.deadlines.forget(each.key)
+            if each.is_hidden:
+                mirror.hidden.add(each.key)
+            else:
+                mirror.hidden.discard(each.key)
             for record in _records_of(each):
                 assert isinstance(record, KeyRecord)
                 loader.add(record)

@@ -1,10 +1,12 @@
 """Repeats the changes of a source in the cluster, and notes each key for which that fails.
 
-The cluster has the source's value of every key, but for three sets:
+The cluster has the source's value of every key, but for four sets:
 
 * *stale* keys: a command could not be repeated. They are fetched anew.
 * *skipped* keys: the cluster cannot take them.
 * *foreign* keys: the cluster had them before, and the source has not.
+* *hidden* keys: the source has them, but would not give them out, because they had expired. If it
+  is a replica, its master may have extended them in time.
 
 A command that touches any of them is not repeated, and the keys that it writes become stale.
 """
@@ -36,7 +38,7 @@ class Mirror:
     """Applies steps. The order holds within each database, and for commands on several.
 
     Attributes:
-        stale: see above, as for `skipped` and `foreign`.
+        stale: see above, as for `skipped`, `foreign` and `hidden`.
         deadlines: of all keys.
         are_libraries_stale: whether the source has changed its libraries.
         writes: how many commands came from clients of the source, and not from its expiry.
@@ -53,13 +55,14 @@ class Mirror:
         self.stale = KeySet(ledger, "stale")
         self.skipped = KeySet(ledger, "skipped")
         self.foreign = KeySet(ledger, "foreign_keys")
+        self.hidden = KeySet(ledger, "hidden")
         self.deadlines = Deadlines(ledger, target, self.stale, console)
         self.are_libraries_stale = False
         self.writes = 0
         self._source = source
         self._target = target
         self._omissions = omissions
-        self._sets = (self.stale, self.skipped, self.foreign)
+        self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
         self._expiring_hash: Key | None = None
         self._queues: dict[int, list[list[_Change]]] = {}
         """By database; each inner list takes effect at one instant."""
@@ -100,12 +103,19 @@ class Mirror:
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
+        if self._deletes_hidden(database, words):
+            self.hidden.discard((database, words[1]))
+            return []
         written, read = translation.keys_of(database, words) or (
             self._ask_keys(database, words),
             [],
         )
         commands = translation.translate(words)
-        if commands is None or self._is_unequal(written + read) or self._is_unsure(database, words):
+        if (
+            commands is None
+            or self._is_unequal(written + read)
+            or self._is_unsure(database, words, source_time_ms)
+        ):
             self._mark_stale(written)
             return []
         self.deadlines.follow(commands[0], written, read)
@@ -114,6 +124,8 @@ class Mirror:
     def is_write(self, database: int, words: Words, source_time_ms: int) -> bool:
         """Whether a command changes data, and is not the expiry of a key or of fields."""
         expiring_hash, self._expiring_hash = self._expiring_hash, None
+        if self._deletes_hidden(database, words):
+            return False
         match words:
             case [b"DEL" | b"UNLINK", name] if (database, name) == expiring_hash:
                 return False  # Valkey sends it when the last field has expired
@@ -126,17 +138,27 @@ class Mirror:
                 return words[0] not in translation.WITHOUT_EFFECT
         return any(each is None or each > source_time_ms for each in deadlines)
 
-    def _is_unsure(self, database: int, words: Words) -> bool:
-        """Whether the effect on a field with a deadline differs between releases of the source.
+    def _deletes_hidden(self, database: int, words: Words) -> bool:
+        is_deletion = words[0] in {b"DEL", b"UNLINK"} and len(words) == 2
+        return is_deletion and (database, words[1]) in self.hidden
+
+    def _is_unsure(self, database: int, words: Words, source_time_ms: int) -> bool:
+        """Whether the command does not tell its effect on a field with a deadline.
 
         Redis 7.4 sends `HINCRBYFLOAT` as `HSET`, although only the second removes a deadline. And
-        Valkey takes an expired field for missing before it has sent its `HDEL`.
+        a source may take an expired field for missing before it has sent its `HDEL`. It then still
+        sends a command that names this field, if the command has changed another one.
         """
         match words:
             case [b"HSET", name, field, value] if parse_double(value) is not None:
                 return self.deadlines.of((database, name), field) is not None
             case [b"HINCRBY", name, field, _]:
                 return self.deadlines.of((database, name), field) is not None
+            case [b"HPERSIST", name, _, _, *fields] | [b"HPEXPIREAT", name, _, _, _, *fields]:
+                deadlines = [self.deadlines.of((database, name), field) for field in fields]
+                return len(fields) > 1 and any(
+                    each is not None and each <= source_time_ms for each in deadlines
+                )
         return False
 
     def _is_unequal(self, keys: list[Key]) -> bool:
@@ -180,7 +202,7 @@ class Mirror:
                 f"the source has swapped a database with one above {DATABASES - 1}, which Quorate "
                 "does not have: import while it does not do that"
             )
-        for table in (self.stale, self.skipped, self.deadlines.table):
+        for table in (self.stale, self.skipped, self.hidden, self.deadlines.table):
             if is_swap:
                 table.swap(int(words[1]), int(words[2]))
             else:

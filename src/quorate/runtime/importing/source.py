@@ -58,12 +58,18 @@ class Position(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """A key of the source. `payload` is that of `DUMP`; None if it is missing or of no use."""
+    """A key of the source.
+
+    Attributes:
+        payload: that of `DUMP`; None if the key is missing or of no use.
+        is_hidden: whether it has expired, and is not deleted yet. Its type is then `none`.
+    """
 
     key: Key
     type_name: bytes
     payload: bytes | None
     deadline_ms: int | None
+    is_hidden: bool
 
 
 class Source:
@@ -197,17 +203,20 @@ class Source:
                 [b"TYPE", name],
                 [b"DUMP" if is_wanted else b"EXISTS", name],
                 [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
+                [b"MEMORY", b"USAGE", name],  # unlike the others, it finds a hidden key
             ]
         position, replies = self.at_one_instant(commands)
         return position, list(self._fetched(keys, replies, position))
 
     def _fetched(self, keys: list[Key], replies: list[Any], at: Position) -> Iterator[Fetched]:
         start_ms = 0 if self.has_dates else at.time_ms
-        for key, kind, dump, ms in zip(keys, *(replies[n::4] for n in (1, 2, 3)), strict=False):
+        columns = [replies[n::5] for n in (1, 2, 3, 4)]
+        for key, kind, dump, ms, usage in zip(keys, *columns, strict=False):
             payload = dump if isinstance(dump, bytes) else None
             if payload is None and kind in _TYPES - {b"none"} and key[0] < DATABASES:
                 continue  # its type has changed since the probe; it is fetched the next time
-            yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms)
+            is_hidden = kind == b"none" and usage is not None
+            yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms, is_hidden)
 
     def keys_of(self, database: int, words: Words) -> list[Key]:
         """Returns the keys of a command that Quorate does not know."""
