@@ -69,8 +69,17 @@ class SourceServer(Client):
         return self.directory / "dump.rdb"
 
 
+def shifted_clock(offset):
+    """Returns the variables that give a server another wall clock, such as `-1h`."""
+    if shutil.which("faketime") is None:
+        pytest.skip("faketime is not installed")
+    command = ["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
+    library = subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+    return {"LD_PRELOAD": library, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+
+
 @contextlib.contextmanager
-def running_source(*options, kind="redis"):
+def running_source(*options, kind="redis", env=None):
     """Runs a server on a free port, and yields a connection to it."""
     if PROGRAMS[kind] is None:
         pytest.skip(f"needs the server {kind!r}: see PROGRAMS")
@@ -84,7 +93,10 @@ def running_source(*options, kind="redis"):
         command = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", directory]
         command += ["--save", "", "--repl-diskless-sync-delay", "0", *options]
         with subprocess.Popen(
-            list(map(str, command)), executable=PROGRAMS[kind], stdout=subprocess.DEVNULL
+            list(map(str, command)),
+            executable=PROGRAMS[kind],
+            stdout=subprocess.DEVNULL,
+            env=os.environ | (env or {}),
         ) as process:
             try:
                 with eventually(connect, "the source listens") as server:

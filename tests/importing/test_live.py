@@ -5,7 +5,7 @@ import signal
 import threading
 
 import pytest
-from tests.importing.sources import Client, Import, before_each, running_source
+from tests.importing.sources import Client, Import, before_each, running_source, shifted_clock
 from tests.integration.eventually import eventually
 
 from quorate.runtime.authority import Authority
@@ -303,3 +303,25 @@ def test_quorate_and_a_cluster_of_shards_are_no_sources(target):
         eventually(lambda: b"cluster_size:2" in one.must("CLUSTER", "INFO"), "the shards meet")
         with Import(one.url, target.servers) as running:
             assert "one of 2 shards" in running.error()
+
+
+def test_failover_ends_the_import(source, target):
+    """The import paused the former master and reported equality, while the new one took writes."""
+    with running_source("--replicaof", "127.0.0.1", source.port) as heir:
+        eventually(lambda: heir.info("master_link_status") == "up", "the replica follows")
+        with Import(source.url, target.servers, "--pause-source", 600) as running:
+            running.await_caught_up()
+            with running.suspended():
+                source.must("FAILOVER", "TO", "127.0.0.1", heir.port)
+                eventually(lambda: source.info("master_link_status") == "up", "the roles change")
+            running.process.send_signal(signal.SIGUSR1)
+            assert "has become a replica" in running.error()
+
+
+def test_keys_that_the_clock_of_the_cluster_removes_are_differences(target):
+    """The comparison left out what had expired by either clock, and found all keys equal."""
+    with running_source(env=shifted_clock("-1h")) as source:
+        source.must("SET", "session", 1, "EX", 1800)
+        with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
+            assert "differs from the source in 1 key" in running.error()
+    assert "keys expire that much earlier" in running.lines.seen[-3]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple
 
 from quorate.kv.keyspace import DATABASES
+from quorate.runtime.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
 from quorate.runtime.importing.reports import Console, ImportFailedError, counted
 from quorate.runtime.importing.source import Source
 from quorate.runtime.importing.target import Target
@@ -114,7 +115,10 @@ class Comparison:
             differences = zip(names, map(self._difference, theirs, ours), strict=True)
             found = {name: difference for name, difference in differences if difference}
             if names := list(found):
-                now_ms = max(self._source.position().time_ms, self._target.time_ms())
+                source_ms = self._source.position().time_ms
+                # A key that a clock far ahead has removed from the cluster is a difference.
+                ahead_ms = min(self._target.time_ms() - source_ms, MAX_CLOCK_DIFFERENCE_MS)
+                now_ms = source_ms + max(0, ahead_ms)
                 cutoff_ms = now_ms + _EXPIRY_MARGIN_MS + int(2000 * (time.monotonic() - begun))
         for name, difference in found.items():
             yield (database, name), difference

@@ -122,7 +122,7 @@ class Follower:
 
     def _steps_before(self, position: Position) -> Iterator[list[Step]]:
         self._link.check()
-        if self._link.history not in position.histories:
+        if self._link.history not in position.histories or position.offset < self._read:
             raise ImportFailedError(
                 f"the source {self._source.address} was restarted, or another server answers "
                 "there now, as behind a load balancer"

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 from typing import IO
 
+from quorate.runtime.importing.clocks import warn_if_clocks_differ
 from quorate.runtime.importing.follower import Follower
 from quorate.runtime.importing.ledger import open_ledger
 from quorate.runtime.importing.loader import check
@@ -21,8 +22,6 @@ from quorate.runtime.system_errors import cause_of
 from quorate.transfer.rdb import read_records
 from quorate.transfer.records import SourceError
 from quorate.transfer.replication import ChangeParser
-
-MAX_CLOCK_DIFFERENCE_MS = 1000
 
 
 class LiveImport:
@@ -89,14 +88,7 @@ class LiveImport:
                     "master: import from the master, or leave out --pause-source"
                 )
             source.pause_writes(0)  # a refusal should not wait for the switch
-        before_ms, source_ms = self._target.time_ms(), source.position().time_ms
-        ahead_ms = max(source_ms - self._target.time_ms(), 0) + min(source_ms - before_ms, 0)
-        if abs(ahead_ms) > MAX_CLOCK_DIFFERENCE_MS:
-            when = "later" if ahead_ms > 0 else "earlier"
-            self._console.warn(
-                f"the clocks of the source and the cluster differ by {abs(ahead_ms) / 1000:.1f} s. "
-                f"Deadlines are dates, so keys expire that much {when}"
-            )
+        warn_if_clocks_differ(source, self._target, self._console)
         role = ", a replica," if source.is_replica else ""
         self._console.say(f"importing {source.name}{role} from {source.address}")
 

@@ -177,6 +177,11 @@ class Source:
             _checked, results, [words[0] for words in commands]
         )
         info = _fields(text)
+        if info.get("role") != "master" and not self.is_replica:
+            raise ImportFailedError(
+                f"the source {self.address} has become a replica, as after a failover, and the "
+                "writers use another server now: import from the new master"
+            )
         position = Position(
             int(info["master_repl_offset"]),
             tuple(info.get(name, "").encode() for name in ("master_replid", "master_replid2")),

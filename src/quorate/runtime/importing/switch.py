@@ -4,6 +4,7 @@ import time
 from dataclasses import dataclass
 from itertools import islice
 
+from quorate.runtime.importing.clocks import warn_if_clocks_differ
 from quorate.runtime.importing.comparison import Comparison
 from quorate.runtime.importing.follower import Follower
 from quorate.runtime.importing.mirror import Mirror
@@ -119,6 +120,7 @@ class Switch:
         compared, differences = self._compare() if self._plan.compares else (None, [])
         if (position := self._position_if_quiet(writes, is_released=True)) is None:
             return False
+        warn_if_clocks_differ(self._source, self._target, self._console)
         if differences:
             self._report(differences)
         if compared is not None:
@@ -182,7 +184,7 @@ class Switch:
         least = "at least " if len(differences) == MAX_NAMED_DIFFERENCES else ""
         raise ImportFailedError(
             f"the cluster differs from the source in {least}{counted(len(differences), 'key')}: "
-            "let no other program write to the cluster during an import"
+            "let no other program write to the cluster during an import, and keep the clocks equal"
         )
 
     def _tell_of_pause(self) -> None:
