@@ -102,6 +102,11 @@ class Deadlines:
         row = self.table.run(query, *key, _OF_KEY if field is None else field).fetchone()
         return None if row is None else int(row[0])
 
+    def has_field_before(self, key: Key, time_ms: int) -> bool:
+        """Whether a field has got a deadline up to this date."""
+        query = "SELECT 1 FROM {table} WHERE db = ? AND name = ? AND field != ? AND ms <= ?"
+        return self.table.run(query, *key, _OF_KEY, time_ms).fetchone() is not None
+
     def forget(self, key: Key) -> None:
         self.table.run("DELETE FROM {table} WHERE db = ? AND name = ?", *key)
 

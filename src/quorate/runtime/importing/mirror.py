@@ -159,6 +159,8 @@ class Mirror:
                 return len(fields) > 1 and any(
                     each is not None and each <= source_time_ms for each in deadlines
                 )
+            case [b"COPY", name, *_]:  # Valkey leaves expired fields out
+                return self.deadlines.has_field_before((database, name), source_time_ms)
         return False
 
     def _is_unequal(self, keys: list[Key]) -> bool:
