@@ -2,20 +2,20 @@
 
 import os
 import select
-import shutil
 import signal
 import sys
 from types import FrameType
 
 import click
 
+from quorate.cli.progress_line import ProgressLine
 from quorate.runtime.clock import monotonic_us
+from quorate.runtime.importing.reports import ImportFailedError
+from quorate.runtime.system_errors import cause_of
 
-TERMINAL_INTERVAL_US = 200_000
 LOG_INTERVAL_US = 5_000_000
 """Between two lines of progress, where they are not written over each other."""
 MAX_INTERRUPTION_DELAY_S = 2
-_ERASE_LINE = "\r\x1b[K"
 _STDIN = 0
 
 
@@ -28,10 +28,8 @@ class ImportConsole:
     """
 
     def __init__(self, *, is_live: bool) -> None:
-        self._is_terminal = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
-        self._interval_us = TERMINAL_INTERVAL_US if self._is_terminal else LOG_INTERVAL_US
-        self._shown_at = monotonic_us()
-        self._has_progress = False
+        self._progress = ProgressLine()
+        self._logged_at = monotonic_us()
         self._is_patient = is_live
         self._is_interrupted = False
         self._is_switch_asked = False
@@ -67,33 +65,28 @@ class ImportConsole:
         return f"press Enter or {by_signal}" if os.isatty(_STDIN) else by_signal
 
     def say(self, line: str) -> None:
-        self.erase_progress()
-        click.echo(line)
+        self._print(line, is_warning=False)
 
     def warn(self, line: str) -> None:
-        self.erase_progress()
-        click.echo(f"quorate: warning: {line}", err=True)
+        self._print(f"quorate: warning: {line}", is_warning=True)
+
+    def _print(self, line: str, *, is_warning: bool) -> None:
+        try:
+            self.erase_progress()
+            click.echo(line, err=is_warning)
+        except OSError as error:
+            raise ImportFailedError(f"cannot write the output: {cause_of(error)}") from None
 
     def show_progress(self, line: str) -> None:
         self._check_interruption()
-        now = monotonic_us()
-        if now - self._shown_at < self._interval_us:
-            return
-        self._shown_at = now
-        if self._is_terminal:
-            self._has_progress = True
-            self._write(_ERASE_LINE + line[: shutil.get_terminal_size().columns - 1])
-        else:
-            click.echo(line)
+        if sys.stderr.isatty():
+            self._progress.update(line)
+        elif (now := monotonic_us()) - self._logged_at >= LOG_INTERVAL_US:
+            self._logged_at = now
+            self.say(line)
 
     def erase_progress(self) -> None:
-        if self._has_progress:
-            self._has_progress = False
-            self._write(_ERASE_LINE)
-
-    def _write(self, text: str) -> None:
-        sys.stderr.write(text)
-        sys.stderr.flush()
+        self._progress.close()
 
     def await_switch(self, timeout_s: float) -> bool:
         if not self._has_waited and os.isatty(_STDIN):

@@ -20,7 +20,6 @@ from quorate.runtime.importing.switch import Switch, SwitchPlan
 from quorate.runtime.importing.target import ClusterLostError, Target
 from quorate.runtime.system_errors import cause_of
 from quorate.transfer.rdb import read_records
-from quorate.transfer.records import SourceError
 from quorate.transfer.replication import ChangeParser
 
 
@@ -127,7 +126,7 @@ class LiveImport:
             snapshot.close()
             console.say(f"loaded the snapshot in {time.monotonic() - begun:.1f} s")
             switch.run()
-        except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
+        except BaseException as error:
             link.close()
             with contextlib.suppress(ImportFailedError):
                 switch.unpause()
