@@ -2,9 +2,11 @@
 
 import contextlib
 import signal
+import subprocess
 import threading
 
 import pytest
+from tests.cli.running import QUORATE
 from tests.importing.sources import Client, Import, before_each, running_source, shifted_clock
 from tests.integration.eventually import eventually
 
@@ -325,3 +327,21 @@ def test_keys_that_the_clock_of_the_cluster_removes_are_differences(target):
         with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
             assert "differs from the source in 1 key" in running.error()
     assert "keys expire that much earlier" in running.lines.seen[-3]
+
+
+def test_closed_output_is_not_blamed_on_the_spool(source, target):
+    command = [*QUORATE, "import", source.url, "--servers", target.servers[0], "--switch"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.stdout.close()
+        assert b"cannot write the output: Broken pipe" in process.stderr.read()
+    assert process.returncode == 1
+
+
+@pytest.mark.parametrize("kind", ["debian", "redis", "valkey"])
+def test_source_at_its_maxmemory_is_imported(target, kind):
+    with running_source(kind=kind) as source:
+        source.must("SET", "k", 1)
+        source.must("CONFIG", "SET", "maxmemory", 1)
+        with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
+            running.succeeds()
+    assert target.must("GET", "k") == b"1"

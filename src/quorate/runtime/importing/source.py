@@ -25,6 +25,7 @@ _ADVICE = {
     "NOAUTH": "give --source-password-file, or set QUORATE_SOURCE_PASSWORD",
     "WRONGPASS": "check --source-user, and --source-password-file or QUORATE_SOURCE_PASSWORD",
     "NOPERM": "allow it with ACL SETUSER, or give another --source-user",
+    "OOM": "raise the maxmemory of the source",
     "without any password": "give no password for the source",
     "authority that has signed it": "give --source-ca",
     "asks for a certificate": "give --source-cert and --source-key",
@@ -166,29 +167,31 @@ class Source:
         return not isinstance(self.call([[b"SELECT", b"%d" % database]])[0], Exception)
 
     def position(self) -> Position:
-        return self.at_one_instant([])[0]
+        # No transaction: Redis 7.0 refuses each while it is above its maxmemory.
+        return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
-    def at_one_instant(self, commands: list[Words]) -> tuple[Position, list[Any]]:
+    def _at_one_instant(self, commands: list[Words]) -> tuple[Position, list[Any]]:
         """Executes reads, and returns their place in the stream of changes with their replies."""
         commands = [*_POSITION, *commands]
         transaction = [[b"MULTI"], *commands, [b"EXEC"]]
         *_, results = map(_checked, self.call(transaction), [words[0] for words in transaction])
-        text, (seconds, microseconds), *replies = map(
-            _checked, results, [words[0] for words in commands]
-        )
+        text, date, *replies = map(_checked, results, [words[0] for words in commands])
+        return self._position_of(text, date), replies
+
+    def _position_of(self, text: bytes, date: list[bytes]) -> Position:
+        seconds, microseconds = date
         info = _fields(text)
         if info.get("role") != "master" and not self.is_replica:
             raise ImportFailedError(
                 f"the source {self.address} has become a replica, as after a failover, and the "
                 "writers use another server now: import from the new master"
             )
-        position = Position(
+        return Position(
             int(info["master_repl_offset"]),
             tuple(info.get(name, "").encode() for name in ("master_replid", "master_replid2")),
             int(seconds) * 1000 + int(microseconds) // 1000,
             info.get("master_link_status", "up") == "up",
         )
-        return position, replies
 
     def fetch(self, keys: list[Key]) -> tuple[Position, list[Fetched]]:
         """Returns the first of these keys, at least one, as they all are at one instant."""
@@ -210,7 +213,7 @@ class Source:
                 [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
                 [b"MEMORY", b"USAGE", name],  # unlike the others, it finds a hidden key
             ]
-        position, replies = self.at_one_instant(commands)
+        position, replies = self._at_one_instant(commands)
         return position, list(self._fetched(keys, replies, position))
 
     def _fetched(self, keys: list[Key], replies: list[Any], at: Position) -> Iterator[Fetched]:
