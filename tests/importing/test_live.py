@@ -7,7 +7,14 @@ import threading
 
 import pytest
 from tests.cli.running import QUORATE
-from tests.importing.sources import Client, Import, before_each, running_source, shifted_clock
+from tests.importing.sources import (
+    PROGRAMS,
+    Client,
+    Import,
+    before_each,
+    running_source,
+    shifted_clock,
+)
 from tests.integration.eventually import eventually
 
 from quorate.runtime.authority import Authority
@@ -268,7 +275,7 @@ def test_source_with_tls_and_a_user_with_the_documented_rights(target, tmp_path)
     url, env = f"rediss://mover@127.0.0.1:{port}", {"QUORATE_SOURCE_PASSWORD": "secret"}
     rights = (
         "~* +@read +@transaction +select +info +time +replconf +command|getkeys +function|list "
-        "+cluster|info +client|pause +client|unpause"
+        "+cluster|info +client|pause +client|unpause +pubsub|numsub"
     )
     with running_source(*tls) as source:
         source.must("ACL", "SETUSER", "mover", "on", ">secret", *rights.split())
@@ -345,3 +352,22 @@ def test_source_at_its_maxmemory_is_imported(target, kind):
         with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
             running.succeeds()
     assert target.must("GET", "k") == b"1"
+
+
+def test_master_under_sentinel_is_not_paused(source, target, tmp_path):
+    """Sentinel took the paused master for dead, and the writers went on with its replica."""
+    (port,) = free_ports(1)
+    settings = tmp_path / "sentinel.conf"
+    settings.write_text(
+        f"bind 127.0.0.1\nport {port}\nsentinel monitor cache 127.0.0.1 {source.port} 1\n"
+    )
+    command = [PROGRAMS["redis"], settings, "--sentinel"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as sentinel:
+        try:
+            eventually(lambda: source.must("PUBSUB", "CHANNELS"), "Sentinel watches")
+            with Import(source.url, target.servers, *AT_ONCE) as running:
+                assert "stop the Sentinels" in running.error()
+            with Import(source.url, target.servers, "--switch") as running:
+                running.succeeds()
+        finally:
+            sentinel.kill()

@@ -86,6 +86,12 @@ class LiveImport:
                     "the source is a replica, and a pause of it does not stop the writers of its "
                     "master: import from the master, or leave out --pause-source"
                 )
+            if source.has_sentinels():
+                # The pause holds back their `PUBLISH`, and so the `PING` behind it.
+                raise ImportFailedError(
+                    "Sentinel watches the source, and would answer a pause with a failover, after "
+                    "which the writers go on: stop the Sentinels, or leave out --pause-source"
+                )
             source.pause_writes(0)  # a refusal should not wait for the switch
         warn_if_clocks_differ(source, self._target, self._console)
         role = ", a replica," if source.is_replica else ""

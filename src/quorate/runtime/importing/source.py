@@ -236,6 +236,10 @@ class Source:
         listed = self.ask(b"FUNCTION", b"LIST", b"WITHCODE")
         return [dict(zip(each[::2], each[1::2], strict=True))[b"library_code"] for each in listed]
 
+    def has_sentinels(self) -> bool:
+        _, subscribers = self.ask(b"PUBSUB", b"NUMSUB", b"__sentinel__:hello")
+        return bool(subscribers)
+
     def pause_writes(self, duration_s: float) -> None:
         self.ask(b"CLIENT", b"PAUSE", b"%d" % (duration_s * 1000), b"WRITE")
 
