@@ -10,7 +10,7 @@ from quorate.runtime.importing.deadlines import HELD, Deadlines
 from quorate.runtime.importing.ledger import KeySet, open_ledger
 from quorate.runtime.importing.target import Target
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 class Silent:

@@ -47,6 +47,7 @@ def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, t
     assert target.must("FCALL", "one", 0) == 1
 
 
+@pytest.mark.long
 def test_lost_reply_adds_no_element_twice(one_node, target):
     data = lines({"key": "jobs", "type": "list", "value": list(map(str, range(60_000)))})
     with losing_reply(one_node.address(1), b"$5\r\n400") as port:
@@ -55,6 +56,7 @@ def test_lost_reply_adds_no_element_twice(one_node, target):
     assert target.must("LRANGE", "jobs", 0, -1) == [b"%d" % n for n in range(60_000)]
 
 
+@pytest.mark.long
 def test_cluster_with_keys_needs_replace(target):
     target.must("MSET", "kept", 1, "jobs", 2)
     data = lines(

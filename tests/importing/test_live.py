@@ -317,13 +317,13 @@ def test_quorate_and_a_cluster_of_shards_are_no_sources(target):
 def test_failover_ends_the_import(source, target):
     """The import paused the former master and reported equality, while the new one took writes."""
     with running_source("--replicaof", "127.0.0.1", source.port) as heir:
-        eventually(lambda: heir.info("master_link_status") == "up", "the replica follows")
+        source.must("SET", "k", 1)
+        source.must("WAIT", 1, 0)
         with Import(source.url, target.servers, "--pause-source", 600) as running:
             running.await_caught_up()
             with running.suspended():
                 source.must("FAILOVER", "TO", "127.0.0.1", heir.port)
                 eventually(lambda: source.info("master_link_status") == "up", "the roles change")
-            running.process.send_signal(signal.SIGUSR1)
             assert "has become a replica" in running.error()
 
 
@@ -371,3 +371,16 @@ def test_master_under_sentinel_is_not_paused(source, target, tmp_path):
                 running.succeeds()
         finally:
             sentinel.kill()
+
+
+def test_user_of_the_cluster_with_the_documented_rights(source, target):
+    rights = "~* +@read +@write +@scripting +ping +select +time"
+    target.must("ACL", "SETUSER", "mover", "on", ">secret", *rights.split())
+    source.must("FUNCTION", "LOAD", library("mine", 1))
+    options, env = ("--user", "mover", "--compare"), {"QUORATE_PASSWORD": "secret"}
+    with Import(source.url, target.servers, *options, env=env) as running:
+        running.await_caught_up()
+        for words in ("FLUSHALL", "MULTI", "SET a 1 EX 100", "SET b 2", "EXEC", "SWAPDB 0 1"):
+            source.must(*words.split())
+        running.switch()
+    assert target.contents() == source.contents()
