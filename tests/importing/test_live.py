@@ -42,6 +42,7 @@ def test_keys_and_fields_that_are_extended_survive_a_lag(source, target):
             "RENAME session renamed",
             "APPEND lock !",
             "PEXPIRE lock 100000",
+            "COPY lock copy",
             "HPEXPIRE renamed 100000 FIELDS 1 a",
             "PERSIST renamed",
             "SET brief 1 PX 1",
@@ -80,11 +81,9 @@ def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
         source.must("SADD", "one", *range(120_000))
         source.must("SUNIONSTORE", "other", "one")
         source.must("WAIT", 1, 0)
-        for words in (
-            ("SUNIONSTORE", "too much work", *["one"] * 30),
-            ("SMOVE", "too much work", "small", 5),
-        ):
-            source.must(*words)
+        with running.suspended():  # the second is sent before the first is refused
+            source.must("SUNIONSTORE", "too much work", *["one"] * 30)
+            source.must("SMOVE", "too much work", "small", 5)
         running.switch()
     assert target.must("GET", "n") == b"15000"
     sizes = [target.must("SCARD", key) for key in ("one", "other", "too much work", "small")]
