@@ -2,10 +2,19 @@
 
 import contextlib
 import signal
+import subprocess
 import threading
 
 import pytest
-from tests.importing.sources import Client, Import, before_each, running_source
+from tests.cli.running import QUORATE
+from tests.importing.sources import (
+    PROGRAMS,
+    Client,
+    Import,
+    before_each,
+    running_source,
+    shifted_clock,
+)
 from tests.integration.eventually import eventually
 
 from quorate.runtime.authority import Authority
@@ -33,6 +42,7 @@ def test_keys_and_fields_that_are_extended_survive_a_lag(source, target):
             "RENAME session renamed",
             "APPEND lock !",
             "PEXPIRE lock 100000",
+            "COPY lock copy",
             "HPEXPIRE renamed 100000 FIELDS 1 a",
             "PERSIST renamed",
             "SET brief 1 PX 1",
@@ -71,11 +81,9 @@ def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
         source.must("SADD", "one", *range(120_000))
         source.must("SUNIONSTORE", "other", "one")
         source.must("WAIT", 1, 0)
-        for words in (
-            ("SUNIONSTORE", "too much work", *["one"] * 30),
-            ("SMOVE", "too much work", "small", 5),
-        ):
-            source.must(*words)
+        with running.suspended():  # the second is sent before the first is refused
+            source.must("SUNIONSTORE", "too much work", *["one"] * 30)
+            source.must("SMOVE", "too much work", "small", 5)
         running.switch()
     assert target.must("GET", "n") == b"15000"
     sizes = [target.must("SCARD", key) for key in ("one", "other", "too much work", "small")]
@@ -266,7 +274,7 @@ def test_source_with_tls_and_a_user_with_the_documented_rights(target, tmp_path)
     url, env = f"rediss://mover@127.0.0.1:{port}", {"QUORATE_SOURCE_PASSWORD": "secret"}
     rights = (
         "~* +@read +@transaction +select +info +time +replconf +command|getkeys +function|list "
-        "+cluster|info +client|pause +client|unpause"
+        "+cluster|info +client|pause +client|unpause +pubsub|numsub"
     )
     with running_source(*tls) as source:
         source.must("ACL", "SETUSER", "mover", "on", ">secret", *rights.split())
@@ -303,3 +311,75 @@ def test_quorate_and_a_cluster_of_shards_are_no_sources(target):
         eventually(lambda: b"cluster_size:2" in one.must("CLUSTER", "INFO"), "the shards meet")
         with Import(one.url, target.servers) as running:
             assert "one of 2 shards" in running.error()
+
+
+def test_failover_ends_the_import(source, target):
+    """The import paused the former master and reported equality, while the new one took writes."""
+    with running_source("--replicaof", "127.0.0.1", source.port) as heir:
+        source.must("SET", "k", 1)
+        source.must("WAIT", 1, 0)
+        with Import(source.url, target.servers, "--pause-source", 600) as running:
+            running.await_caught_up()
+            with running.suspended():
+                source.must("FAILOVER", "TO", "127.0.0.1", heir.port)
+                eventually(lambda: source.info("master_link_status") == "up", "the roles change")
+            assert "has become a replica" in running.error()
+
+
+def test_keys_that_the_clock_of_the_cluster_removes_are_differences(target):
+    """The comparison left out what had expired by either clock, and found all keys equal."""
+    with running_source(env=shifted_clock("-1h")) as source:
+        source.must("SET", "session", 1, "EX", 1800)
+        with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
+            assert "differs from the source in 1 key" in running.error()
+    assert "keys expire that much earlier" in running.lines.seen[-3]
+
+
+def test_closed_output_is_not_blamed_on_the_spool(source, target):
+    command = [*QUORATE, "import", source.url, "--servers", target.servers[0], "--switch"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        process.stdout.close()
+        assert b"cannot write the output: Broken pipe" in process.stderr.read()
+    assert process.returncode == 1
+
+
+@pytest.mark.parametrize("kind", ["debian", "redis", "valkey"])
+def test_source_at_its_maxmemory_is_imported(target, kind):
+    with running_source(kind=kind) as source:
+        source.must("SET", "k", 1)
+        source.must("CONFIG", "SET", "maxmemory", 1)
+        with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:
+            running.succeeds()
+    assert target.must("GET", "k") == b"1"
+
+
+def test_master_under_sentinel_is_not_paused(source, target, tmp_path):
+    """Sentinel took the paused master for dead, and the writers went on with its replica."""
+    (port,) = free_ports(1)
+    settings = tmp_path / "sentinel.conf"
+    settings.write_text(
+        f"bind 127.0.0.1\nport {port}\nsentinel monitor cache 127.0.0.1 {source.port} 1\n"
+    )
+    command = [PROGRAMS["redis"], settings, "--sentinel"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as sentinel:
+        try:
+            eventually(lambda: source.must("PUBSUB", "CHANNELS"), "Sentinel watches")
+            with Import(source.url, target.servers, *AT_ONCE) as running:
+                assert "stop the Sentinels" in running.error()
+            with Import(source.url, target.servers, "--switch") as running:
+                running.succeeds()
+        finally:
+            sentinel.kill()
+
+
+def test_user_of_the_cluster_with_the_documented_rights(source, target):
+    rights = "~* +@read +@write +@scripting +ping +select +time"
+    target.must("ACL", "SETUSER", "mover", "on", ">secret", *rights.split())
+    source.must("FUNCTION", "LOAD", library("mine", 1))
+    options, env = ("--user", "mover", "--compare"), {"QUORATE_PASSWORD": "secret"}
+    with Import(source.url, target.servers, *options, env=env) as running:
+        running.await_caught_up()
+        for words in ("FLUSHALL", "MULTI", "SET a 1 EX 100", "SET b 2", "EXEC", "SWAPDB 0 1"):
+            source.must(*words.split())
+        running.switch()
+    assert target.contents() == source.contents()

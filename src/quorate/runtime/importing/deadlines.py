@@ -15,6 +15,7 @@ import sqlite3
 from collections.abc import Iterable
 from itertools import groupby
 
+from quorate.kv.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.runtime.importing.ledger import KeySet, Table
 from quorate.runtime.importing.reports import Console, counted
 from quorate.runtime.importing.target import Target, check_fatal
@@ -22,8 +23,8 @@ from quorate.transfer.loading import Words
 from quorate.transfer.translation import Key
 
 HOLD_MS = 120_000
-HELD = b"%d" % (2**46 - 1)
-"""The latest deadline that a field can have, in the year 4199."""
+HELD = b"%d" % LATEST_FIELD_DEADLINE_MS
+"""In the year 4199."""
 _STEPS = 24
 """The span of held deadlines moves on after this part of its length. That is also the margin for
 clocks of nodes that differ."""
@@ -100,6 +101,11 @@ class Deadlines:
         query = "SELECT ms FROM {table} WHERE db = ? AND name = ? AND field = ?"
         row = self.table.run(query, *key, _OF_KEY if field is None else field).fetchone()
         return None if row is None else int(row[0])
+
+    def has_field_before(self, key: Key, time_ms: int) -> bool:
+        """Whether a field has got a deadline up to this date."""
+        query = "SELECT 1 FROM {table} WHERE db = ? AND name = ? AND field != ? AND ms <= ?"
+        return self.table.run(query, *key, _OF_KEY, time_ms).fetchone() is not None
 
     def forget(self, key: Key) -> None:
         self.table.run("DELETE FROM {table} WHERE db = ? AND name = ?", *key)

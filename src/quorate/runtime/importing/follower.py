@@ -122,7 +122,7 @@ class Follower:
 
     def _steps_before(self, position: Position) -> Iterator[list[Step]]:
         self._link.check()
-        if self._link.history not in position.histories:
+        if self._link.history not in position.histories or position.offset < self._read:
             raise ImportFailedError(
                 f"the source {self._source.address} was restarted, or another server answers "
                 "there now, as behind a load balancer"
@@ -176,6 +176,10 @@ class Follower:
         for each in fetched:
             mirror.foreign.discard(each.key)
             mirror.deadlines.forget(each.key)
+            if each.is_hidden:
+                mirror.hidden.add(each.key)
+            else:
+                mirror.hidden.discard(each.key)
             for record in _records_of(each):
                 assert isinstance(record, KeyRecord)
                 loader.add(record)

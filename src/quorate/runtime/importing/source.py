@@ -25,6 +25,7 @@ _ADVICE = {
     "NOAUTH": "give --source-password-file, or set QUORATE_SOURCE_PASSWORD",
     "WRONGPASS": "check --source-user, and --source-password-file or QUORATE_SOURCE_PASSWORD",
     "NOPERM": "allow it with ACL SETUSER, or give another --source-user",
+    "OOM": "raise the maxmemory of the source",
     "without any password": "give no password for the source",
     "authority that has signed it": "give --source-ca",
     "asks for a certificate": "give --source-cert and --source-key",
@@ -58,12 +59,18 @@ class Position(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """A key of the source. `payload` is that of `DUMP`; None if it is missing or of no use."""
+    """A key of the source.
+
+    Attributes:
+        payload: that of `DUMP`; None if the key is missing or of no use.
+        is_hidden: whether it has expired, and is not deleted yet. Its type is then `none`.
+    """
 
     key: Key
     type_name: bytes
     payload: bytes | None
     deadline_ms: int | None
+    is_hidden: bool
 
 
 class Source:
@@ -160,24 +167,31 @@ class Source:
         return not isinstance(self.call([[b"SELECT", b"%d" % database]])[0], Exception)
 
     def position(self) -> Position:
-        return self.at_one_instant([])[0]
+        # No transaction: Redis 7.0 refuses each while it is above its maxmemory.
+        return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
-    def at_one_instant(self, commands: list[Words]) -> tuple[Position, list[Any]]:
+    def _at_one_instant(self, commands: list[Words]) -> tuple[Position, list[Any]]:
         """Executes reads, and returns their place in the stream of changes with their replies."""
         commands = [*_POSITION, *commands]
         transaction = [[b"MULTI"], *commands, [b"EXEC"]]
         *_, results = map(_checked, self.call(transaction), [words[0] for words in transaction])
-        text, (seconds, microseconds), *replies = map(
-            _checked, results, [words[0] for words in commands]
-        )
+        text, date, *replies = map(_checked, results, [words[0] for words in commands])
+        return self._position_of(text, date), replies
+
+    def _position_of(self, text: bytes, date: list[bytes]) -> Position:
+        seconds, microseconds = date
         info = _fields(text)
-        position = Position(
+        if info.get("role") != "master" and not self.is_replica:
+            raise ImportFailedError(
+                f"the source {self.address} has become a replica, as after a failover, and the "
+                "writers use another server now: import from the new master"
+            )
+        return Position(
             int(info["master_repl_offset"]),
             tuple(info.get(name, "").encode() for name in ("master_replid", "master_replid2")),
             int(seconds) * 1000 + int(microseconds) // 1000,
             info.get("master_link_status", "up") == "up",
         )
-        return position, replies
 
     def fetch(self, keys: list[Key]) -> tuple[Position, list[Fetched]]:
         """Returns the first of these keys, at least one, as they all are at one instant."""
@@ -197,17 +211,20 @@ class Source:
                 [b"TYPE", name],
                 [b"DUMP" if is_wanted else b"EXISTS", name],
                 [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
+                [b"MEMORY", b"USAGE", name],  # unlike the others, it finds a hidden key
             ]
-        position, replies = self.at_one_instant(commands)
+        position, replies = self._at_one_instant(commands)
         return position, list(self._fetched(keys, replies, position))
 
     def _fetched(self, keys: list[Key], replies: list[Any], at: Position) -> Iterator[Fetched]:
         start_ms = 0 if self.has_dates else at.time_ms
-        for key, kind, dump, ms in zip(keys, *(replies[n::4] for n in (1, 2, 3)), strict=False):
+        columns = [replies[n::5] for n in (1, 2, 3, 4)]
+        for key, kind, dump, ms, usage in zip(keys, *columns, strict=False):
             payload = dump if isinstance(dump, bytes) else None
             if payload is None and kind in _TYPES - {b"none"} and key[0] < DATABASES:
                 continue  # its type has changed since the probe; it is fetched the next time
-            yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms)
+            is_hidden = kind == b"none" and usage is not None
+            yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms, is_hidden)
 
     def keys_of(self, database: int, words: Words) -> list[Key]:
         """Returns the keys of a command that Quorate does not know."""
@@ -218,6 +235,10 @@ class Source:
         """Returns the code of each library."""
         listed = self.ask(b"FUNCTION", b"LIST", b"WITHCODE")
         return [dict(zip(each[::2], each[1::2], strict=True))[b"library_code"] for each in listed]
+
+    def has_sentinels(self) -> bool:
+        _, subscribers = self.ask(b"PUBSUB", b"NUMSUB", b"__sentinel__:hello")
+        return bool(subscribers)
 
     def pause_writes(self, duration_s: float) -> None:
         self.ask(b"CLIENT", b"PAUSE", b"%d" % (duration_s * 1000), b"WRITE")
