@@ -76,6 +76,9 @@ def test_no_module_reads_the_wall_clock():
             for name in ("authority", "node_tls", "tls_contexts")
         },
         ("runtime/expiry.py", "from datetime"),
+        # These only format and parse the dates of an archive.
+        *{("archive/names.py", "from datetime"), ("cli/sources.py", "from datetime")},
+        ("runtime/stores/s3_client.py", "from datetime"),
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import enum
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -10,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.archive.names import format_date
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import format_bytes, format_share
@@ -33,7 +35,7 @@ from quorate.runtime.backup_client import (
     backup_pieces,
     prepare_backup,
 )
-from quorate.runtime.clock import monotonic_us
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.storage.backup import cluster_in_file_name
 from quorate.storage.backup_reader import NoBackupError, check_backup
 from quorate.storage.errors import UnsupportedFormatError
@@ -196,7 +198,7 @@ class _Attempts:
         except _AttemptError as error:
             self._line.show(str(error))
             raise
-        date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        date = re.sub(r"[-:]|\.\d+", "", format_date(wall_clock_ms()))
         name = f"{cluster_in_file_name(cluster_id)}-{date}-index-{covered.index}.tar"
         path = self._file.publish(name)
         return SavedBackup(path, cluster_id, covered.index, size, server)
