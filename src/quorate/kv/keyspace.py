@@ -6,11 +6,19 @@ from typing import Final, TypeVar
 from quorate.kv.changes import Changes
 from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
-from quorate.kv.errors import CommandError, TooMuchWorkError
+from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.journal import Journal
 from quorate.kv.script_store import ScriptStore
 from quorate.kv.syntax import Options
 from quorate.kv.values import Leftovers, wrong_type
+from quorate.kv.work import (
+    DEFAULT_MAX_WORK_MS,
+    LEVEL_5_MAX_STEPS,
+    STEPS_PER_MS,
+    WORK_LEVEL,
+    too_much_work,
+)
+from quorate.slices import pause_point
 
 DATABASES = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
@@ -28,10 +36,8 @@ FREED_PER_STEP = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 _WAITING_VALUES = 64
 
-MAX_STEPS: Final = 2_000_000
-"""The work that a command or a transaction may do on collections; see `Call.spend`."""
-ENTRY_STEPS: Final = 250_000
-"""After this much work, the other commands of an entry are postponed. It is part of level 5."""
+_STEPS_PER_PAUSE: Final = 5_000
+_LEAST_MARGIN_BYTES: Final = 1024 * 1024
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
 
@@ -78,12 +84,14 @@ class Keyspace:
         scripts: and libraries of functions.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
+        max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         expired_keys: how many were freed; no part of the replicated state.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
         self.max_memory = 0
+        self.max_work_ms = DEFAULT_MAX_WORK_MS
         self.expired_keys = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
@@ -105,6 +113,11 @@ class Keyspace:
     def is_full(self) -> bool:
         """Whether `max_memory` refuses writes."""
         return 0 < self.max_memory < self.size
+
+    def has_room_for(self, size: int) -> bool:
+        """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`."""
+        limit = self.max_memory
+        return not limit or self.size + size <= limit + max(_LEAST_MARGIN_BYTES, limit // 8)
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""
@@ -205,6 +218,7 @@ class Call:
     """
 
     __slots__ = (
+        "_steps_to_pause",
         "check_permission",
         "database",
         "index",
@@ -228,6 +242,7 @@ class Call:
         self.max_reply_bytes = 0
         self.level = 1
         self.steps = 0
+        self._steps_to_pause = _STEPS_PER_PAUSE
         self.is_scripted = False
         self.check_permission: Callable[..., None] | None = None
 
@@ -247,18 +262,44 @@ class Call:
             raise wrong_type()
         return value
 
-    def spend(self, steps: int) -> None:
-        """Counts work that grows with a collection, before it is done and anything has changed.
+    @property
+    def counts_all_work(self) -> bool:
+        """Whether the rules of level 7 hold, with one ceiling in place of many limits."""
+        return self.level >= WORK_LEVEL
 
-        A step takes about 0.15 microseconds. The limit keeps a command shorter than an election
-        timeout. Steps follow from the data and the arguments alone.
+    @property
+    def max_steps(self) -> int:
+        """The ceiling on `steps`."""
+        if self.level < WORK_LEVEL:
+            return LEVEL_5_MAX_STEPS
+        return self.keyspace.max_work_ms * STEPS_PER_MS
+
+    def spend(self, steps: int) -> None:
+        """Counts work before it is done and before anything has changed. It may pause.
+
+        Raises:
+            TooMuchWorkError: the work would pass the ceiling; see `work`.
         """
-        if self.steps + steps > MAX_STEPS:
-            raise TooMuchWorkError(
-                "too many members for one command or transaction: take them in parts, by ranges "
-                "or with HSCAN, SSCAN or ZSCAN"
-            )
+        if self.steps + steps > self.max_steps:
+            raise too_much_work(self.level, self.keyspace.max_work_ms)
         self.steps += steps
+        self._steps_to_pause -= steps
+        if self._steps_to_pause < 0:
+            self._steps_to_pause = _STEPS_PER_PAUSE
+            pause_point()
+
+    def spend_from_level_7(self, steps: int) -> None:
+        """Counts work that earlier levels do not count, as `spend` does."""
+        if self.level >= WORK_LEVEL:
+            self.spend(steps)
+
+    def check_growth(self, size: int) -> None:
+        """Refuses a command, before it changes anything, if this many bytes would not fit.
+
+        Earlier levels than 7 look at `maxmemory` only before a command.
+        """
+        if size > 0 and self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
+            raise out_of_memory()
 
     def check_reply(self, length: int) -> None:
         """Refuses a command if its reply would have this many bytes and that is too many."""

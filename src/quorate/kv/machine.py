@@ -16,7 +16,6 @@ from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.keyspace import (
     DEFAULT_MAX_VALUE_BYTES,
-    ENTRY_STEPS,
     LARGEST_VALUE_BYTES,
     Call,
     Keyspace,
@@ -33,6 +32,7 @@ from quorate.kv.requests import (
 )
 from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
+from quorate.kv.work import ENTRY_STEPS
 from quorate.kv.writes import as_request, decode_write
 
 

@@ -7,7 +7,7 @@ from quorate.kv.constant_commands import CONSTANTS
 from quorate.kv.data_commands import DATA_COMMANDS
 from quorate.kv.definition import Command, Family
 from quorate.kv.errors import CommandError, TooMuchWorkError, out_of_memory
-from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES, MAX_STEPS, Call, Random
+from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES, Call, Random
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
@@ -57,7 +57,7 @@ class ScriptHost:
 
     def __init__(self, call: Call, flags: tuple[str, ...] | None, *, is_read_only: bool) -> None:
         spend(call, 1)
-        self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - MAX_STEPS)
+        self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - call.max_steps)
         self._first_steps = self.steps
         self._call = call
         self._place = call.index, call.position
@@ -185,7 +185,7 @@ class ScriptHost:
         call.position += _NEXT_POSITION
         factor = factor_of(command)
         # So `Call.spend` refuses what the script cannot pay.
-        first = MAX_STEPS - (MAX_SCRIPT_STEPS - self.steps) // factor
+        first = call.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
         call.steps = first
         size = database.size
         try:
@@ -205,6 +205,6 @@ def no_steps_left() -> CommandError:
 
 def spend(call: Call, steps: int) -> None:
     """Counts work on the texts of scripts towards the command or its transaction."""
-    if call.steps + steps > MAX_STEPS:
+    if call.steps + steps > call.max_steps:
         raise no_steps_left()
     call.steps += steps

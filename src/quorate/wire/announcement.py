@@ -37,7 +37,7 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a server that announces none."""
 
-LEVELS = Levels(1, 6)
+LEVELS = Levels(1, 7)
 """The levels of this release."""
 
 PREVIEW_LEVELS = LEVELS

@@ -1,0 +1,38 @@
+"""How work is counted: in steps, which follow from data and arguments alone, never from a clock.
+
+A step is about 0.1 microseconds of the compiled core. From level 7 on all work is counted, and one
+ceiling, which belongs to the cluster, holds for a command, a script or a transaction. Levels 5 and
+6 count only some work, against `LEVEL_5_MAX_STEPS`.
+"""
+
+from typing import Final
+
+from quorate.kv.errors import TooMuchWorkError
+
+WORK_LEVEL: Final = 7
+
+STEPS_PER_MS: Final = 10_000
+DEFAULT_MAX_WORK_MS: Final = 2_000
+"""Below the command timeout, which is below the 5 s after which redis-py sends a command again."""
+COPIED_PER_STEP: Final = 128
+"""Bytes that are copied into new memory, filled or compared."""
+
+ENTRY_STEPS: Final = 250_000
+"""After this much work, the other commands of an entry are postponed. It is part of level 5."""
+LEVEL_5_MAX_STEPS: Final = 2_000_000
+
+TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
+"""Stands in the text of every error that the ceiling has caused."""
+
+
+def too_much_work(level: int, max_work_ms: int) -> TooMuchWorkError:
+    """Returns the error for a command that would pass the ceiling."""
+    if level < WORK_LEVEL:
+        return TooMuchWorkError(
+            "too many members for one command or transaction: take them in parts, by ranges "
+            "or with HSCAN, SSCAN or ZSCAN"
+        )
+    return TooMuchWorkError(
+        f"{TOO_MUCH_WORK} (max-work-ms {max_work_ms}): do less at a time, or raise the limit with "
+        "CONFIG SET max-work-ms"
+    )
