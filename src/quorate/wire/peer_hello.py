@@ -51,6 +51,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         first_term: the sender's term when its process started; None if unknown.
         first_index: the last index of its log then; None if unknown.
         date_ms: what its clock shows, in milliseconds since 1970; 0 from an earlier release.
+        draft: which draft of `levels.highest` it knows; 0 if that level is released.
+        memory_bytes: the memory that its process may use; 0 if unknown.
     """
 
     version: int = PROTOCOL_VERSION
@@ -69,6 +71,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     first_term: int | None = None
     first_index: int | None = None
     date_ms: int = 0
+    draft: int = 0
+    memory_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
