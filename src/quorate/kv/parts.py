@@ -1,0 +1,57 @@
+"""What Python does in one call, in parts with pause points between them; see `slices`."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+from quorate.slices import in_parts, pause_point
+
+ItemT = TypeVar("ItemT")
+
+_SORTED_AT_ONCE: Final = 8_192
+_SAMPLE_DISTANCE: Final = 64
+
+
+def sorted_in_parts(
+    items: Sequence[ItemT], key: Callable[[ItemT], Any] | None = None
+) -> list[ItemT]:
+    """Returns what `sorted` returns. `key` is called several times for an item: keep it cheap.
+
+    Runs are sorted one by one. A sample of them gives bounds that cut all runs into pieces, and
+    the pieces between two bounds are merged (Shi and Schaeffer, sorting by regular sampling).
+    """
+    order: Any = key
+    if len(items) <= _SORTED_AT_ONCE:
+        return sorted(items, key=order)
+    runs = [sorted(part, key=order) for part in in_parts(items, _SORTED_AT_ONCE)]
+    sample: list[Any] = []
+    for run in runs:
+        pause_point()
+        sample += run[::_SAMPLE_DISTANCE]
+    bounds = sorted_in_parts(sample, key)[:: _SORTED_AT_ONCE // _SAMPLE_DISTANCE]
+    if key is not None:
+        bounds = [key(bound) for bound in bounds]
+    result: list[ItemT] = []
+    starts = [0] * len(runs)
+    for number in range(1, len(bounds) + 1):
+        # A bound that repeats stands for any number of equal items, which need no merging.
+        is_last = number == len(bounds)
+        repeats = not is_last and not bounds[number - 1] < bounds[number]
+        pieces: list[ItemT] = []
+        for index, run in enumerate(runs):
+            start = starts[index]
+            if repeats:
+                end = bisect_right(run, bounds[number], start, key=order)
+                result += run[start:end]
+                pause_point()
+            else:
+                end = len(run) if is_last else bisect_left(run, bounds[number], start, key=order)
+                pieces += run[start:end]
+            starts[index] = end
+        pause_point()
+        pieces.sort(key=order)
+        result += pieces
+    while runs:
+        pause_point()
+        runs.pop()
+    return result
