@@ -97,6 +97,7 @@ class Database:
         "_deadlines",
         "_field_deadlines",
         "_journal",
+        "_mean_ttl_ms",
         "_recorded",
         "_removed",
         "_values",
@@ -124,6 +125,7 @@ class Database:
         self._field_deadlines: SortedList[bytes] = SortedList()  # the first one of each hash
         self._values: HashedDict[Stored] = HashedDict()
         self._are_many_expired = False
+        self._mean_ttl_ms = 0
 
     def __len__(self) -> int:
         return len(self._values) - self._expired
@@ -282,7 +284,14 @@ class Database:
             return len(self), 0, 0
         samples = self._deadlines[first :: -(-expiring // _SAMPLES)]
         times_ms = [int.from_bytes(deadline[:_TIME_BYTES]) - now_ms for deadline in samples]
-        return len(self), expiring, sum(times_ms) // len(times_ms)
+        self._mean_ttl_ms = sum(times_ms) // len(times_ms)
+        return len(self), expiring, self._mean_ttl_ms
+
+    def quick_counts(self) -> tuple[int, int, int]:
+        """Returns what `counts` does, but with the mean of its last call."""
+        expired = self._expired
+        expiring = len(self._deadlines) - expired
+        return len(self._values) - expired, expiring, self._mean_ttl_ms if expiring else 0
 
     def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
         """Returns the string in a key, filled up with zeros to this length.

@@ -19,9 +19,19 @@ class TooMuchWorkError(CommandError):
     """A command would take more steps than are left; see `Call.spend`."""
 
 
+_OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
+
+
+class NoRoomError(CommandError):
+    """The data would outgrow the margin above `maxmemory`. It undoes a script or transaction."""
+
+    def __init__(self) -> None:
+        super().__init__(_OUT_OF_MEMORY, code="OOM")
+
+
 def out_of_memory() -> CommandError:
     """Returns the error for a write that may add data beyond `maxmemory`."""
-    return CommandError("command not allowed when used memory > 'maxmemory'.", code="OOM")
+    return CommandError(_OUT_OF_MEMORY, code="OOM")
 
 
 class MalformedError(ValueError):

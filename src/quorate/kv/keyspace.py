@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 from quorate.kv.changes import Changes
 from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
-from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.journal import Journal
 from quorate.kv.script_store import ScriptStore
 from quorate.kv.syntax import Options
@@ -38,6 +38,8 @@ _WAITING_VALUES = 64
 
 _STEPS_PER_PAUSE: Final = 5_000
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
+_LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
+"""Holds the longest element that a request can bring by default, with its key."""
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
 
@@ -84,6 +86,7 @@ class Keyspace:
         scripts: and libraries of functions.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
+        is_max_memory_chosen: whether `max_memory` was set at level 7 or later, to 0 too.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         expired_keys: how many were freed; no part of the replicated state.
     """
@@ -91,6 +94,7 @@ class Keyspace:
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
         self.max_memory = 0
+        self.is_max_memory_chosen = False
         self.max_work_ms = DEFAULT_MAX_WORK_MS
         self.expired_keys = 0
         self.clock = Clock()
@@ -118,6 +122,13 @@ class Keyspace:
         """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`."""
         limit = self.max_memory
         return not limit or self.size + size <= limit + max(_LEAST_MARGIN_BYTES, limit // 8)
+
+    @property
+    def max_reply_bytes(self) -> int:
+        """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
+        if not self.max_memory:
+            return LARGEST_VALUE_BYTES
+        return min(LARGEST_VALUE_BYTES, max(_LEAST_REPLY_BYTES, self.max_memory // 4))
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""
@@ -299,7 +310,16 @@ class Call:
         Earlier levels than 7 look at `maxmemory` only before a command.
         """
         if size > 0 and self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
-            raise out_of_memory()
+            raise NoRoomError
+
+    def check_memory(self, *, may_add_data: bool) -> None:
+        """To be called after each write of a script or transaction, which the error undoes.
+
+        Args:
+            may_add_data: whether the command has the flag `denyoom`.
+        """
+        if may_add_data and self.level >= WORK_LEVEL and not self.keyspace.has_room_for(0):
+            raise NoRoomError
 
     def check_reply(self, length: int) -> None:
         """Refuses a command if its reply would have this many bytes and that is too many."""

@@ -15,24 +15,27 @@ from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.keyspace import (
+    DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
     LARGEST_VALUE_BYTES,
     Call,
     Keyspace,
 )
-from quorate.kv.query import Query
+from quorate.kv.query import Figures, Query
 from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.kv.requests import (
     DROPPED_REPLY,
     OK_REPLY,
+    ProposeMaxMemory,
     Request,
     SetMaxMemory,
+    SetMaxWork,
     Transaction,
     encode_reply,
 )
 from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
-from quorate.kv.work import ENTRY_STEPS
+from quorate.kv.work import ENTRY_STEPS, WORK_LEVEL
 from quorate.kv.writes import as_request, decode_write
 
 
@@ -46,6 +49,7 @@ class KeyValueMachine:
 
     Attributes:
         users: as of the last entry; read-only.
+        entry_steps: the work of the present entry so far; read-only.
         is_entry_spent: see `LeveledMachine`; read-only.
         script_notes: what scripts have left for the node.
     """
@@ -56,24 +60,27 @@ class KeyValueMachine:
         self.script_notes = self._keyspace.scripts.notes
         self._level = 1
         self._position = 0  # of the last command in its entry
-        self._entry_steps = 0
+        self.entry_steps = 0
         self.is_entry_spent = False
         self._queries = 0
         self._date_ms = 0
         self._call = Call(self._keyspace)
         self._set_users(FIRST_USERS)
+        self._noted_counts: dict[int, tuple[int, int, int]] = {}
+        self._note_figures()
 
     # ------------------------------------------------------------------ entries
 
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
         """Begins with the next entry of the log; see `LeveledMachine`."""
+        self._note_figures()
         if level > 1:
             if level != self._level:
                 self._level = self._call.level = level
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._call.index = self._keyspace.clock.index = index
-            self._position = self._entry_steps = 0
+            self._position = self.entry_steps = 0
             self.is_entry_spent = False
             self._date_ms = date_ms
             self._keyspace.enter(date_ms)
@@ -114,8 +121,10 @@ class KeyValueMachine:
                 return self._execute_transaction(decoded)
             if isinstance(decoded, (SetUser, DeleteUsers, SetAdmin)):
                 return self._change_users(decoded)
-            if isinstance(decoded, SetMaxMemory):
-                return self._set_max_memory(decoded)
+            if isinstance(decoded, (SetMaxMemory, SetMaxWork)):
+                return self._change_setting(decoded)
+            if isinstance(decoded, ProposeMaxMemory):
+                return self._take_default_max_memory(decoded.size)
             if self._trusts_anonymous and not keyspace.max_memory:
                 return level1.apply(decoded, keyspace)
             return self._execute(as_request(decoded))
@@ -130,12 +139,31 @@ class KeyValueMachine:
             self._set_users(msgspec.structs.replace(users, index=self._call.index))
         return encode_reply(reply)
 
-    def _set_max_memory(self, change: SetMaxMemory) -> bytes:
-        if self._level < COLLECTIONS_LEVEL:
+    def _change_setting(self, change: SetMaxMemory | SetMaxWork) -> bytes:
+        if self._level < (WORK_LEVEL if isinstance(change, SetMaxWork) else COLLECTIONS_LEVEL):
             return level1.MALFORMED
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
-        self._keyspace.max_memory = change.size
+        if isinstance(change, SetMaxWork):
+            self._keyspace.max_work_ms = change.time_ms
+        else:
+            self._keyspace.max_memory = change.size
+            self._keyspace.is_max_memory_chosen = self._level >= WORK_LEVEL
         return OK_REPLY
+
+    @property
+    def takes_default_max_memory(self) -> bool:
+        """Whether a `ProposeMaxMemory` would take effect."""
+        keyspace = self._keyspace
+        is_chosen = keyspace.is_max_memory_chosen or keyspace.max_memory > 0
+        return self._level >= WORK_LEVEL and not is_chosen
+
+    def _take_default_max_memory(self, size: int) -> bytes:
+        if self._level < WORK_LEVEL:
+            return level1.MALFORMED
+        if not self.takes_default_max_memory:
+            return encode_reply(0)
+        self._keyspace.max_memory, self._keyspace.is_max_memory_chosen = size, True
+        return encode_reply(1)
 
     def _check_memory(self, command: Command) -> None:
         if "denyoom" in command.flags and self._keyspace.is_full:
@@ -206,8 +234,8 @@ class KeyValueMachine:
 
     def _count_steps(self) -> None:
         """Adds the work of the last command or transaction to that of its entry."""
-        self._entry_steps += self._call.steps
-        self.is_entry_spent = self._entry_steps >= ENTRY_STEPS and self._level >= COLLECTIONS_LEVEL
+        self.entry_steps += self._call.steps
+        self.is_entry_spent = self.entry_steps >= ENTRY_STEPS and self._level >= COLLECTIONS_LEVEL
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""
@@ -225,6 +253,27 @@ class KeyValueMachine:
             return query.command.execute(call, query.words)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
+
+    def figures(self, *, is_entry_open: bool) -> Figures:
+        """Describes the data. Unlike a query, it may be called while an entry or a read is paused.
+
+        Args:
+            is_entry_open: whether an entry is paused; then they are those before that entry.
+        """
+        keyspace = self._keyspace
+        if is_entry_open:
+            counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
+            return Figures(counts, *self._noted_totals)
+        counts = [database.counts() for database in keyspace.databases]
+        return Figures(counts, keyspace.size, keyspace.max_memory, keyspace.max_work_ms)
+
+    def _note_figures(self) -> None:
+        keyspace = self._keyspace
+        self._noted_totals = keyspace.size, keyspace.max_memory, keyspace.max_work_ms
+        self._noted_counts.clear()
+        for number, database in enumerate(keyspace.databases):
+            if database.size:
+                self._noted_counts[number] = database.quick_counts()
 
     @property
     def expired_keys(self) -> int:

@@ -24,6 +24,23 @@ class Query(msgspec.Struct, frozen=True, gc=False):
     user: str | None = None
 
 
+class Figures(msgspec.Struct, frozen=True):
+    """The numbers by which a node describes its data.
+
+    Attributes:
+        databases: by number: how many keys there are, how many expire, and their mean time to live
+            in milliseconds.
+        data_bytes: their computed memory.
+        max_memory: the limit on that; 0 for none.
+        max_work_ms: the ceiling on the work of one command, from level 7 on.
+    """
+
+    databases: list[tuple[int, int, int]]
+    data_bytes: int
+    max_memory: int
+    max_work_ms: int
+
+
 def read(*words: bytes, database: int = 0) -> Query:
     """Returns the query of a command: its name in capitals, and arguments."""
     return Query(COMMANDS[words[0]], [*words], database)

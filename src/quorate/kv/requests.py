@@ -21,6 +21,7 @@ from quorate.kv.replies import (
     Shaped,
     SimpleString,
 )
+from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 
 OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
@@ -77,6 +78,27 @@ class SetMaxMemory(
 
     user: str
     size: Annotated[int, msgspec.Meta(ge=0)]
+
+
+class SetMaxWork(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11):
+    """`CONFIG SET max-work-ms`, from level 7 on; see `Request` and `Keyspace.max_work_ms`."""
+
+    user: str
+    time_ms: Annotated[int, msgspec.Meta(ge=LEAST_MAX_WORK_MS, le=GREATEST_MAX_WORK_MS)]
+
+
+class ProposeMaxMemory(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=12
+):
+    """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
+
+    It takes effect only if no limit was chosen before. The reply is 1 if it has, and else 0.
+    """
+
+    size: Annotated[int, msgspec.Meta(ge=0)]
+
+
+Setting = SetMaxMemory | SetMaxWork | ProposeMaxMemory
 
 
 class Failure(

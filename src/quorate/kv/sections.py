@@ -19,6 +19,7 @@ from quorate.kv.set_value import Set
 from quorate.kv.sorted_value import SortedSet
 from quorate.kv.users import Users
 from quorate.kv.values import Packed, String, encodable, with_deadline
+from quorate.kv.work import DEFAULT_MAX_WORK_MS
 
 SECTION_BYTES = 64 * 1024
 """A section ends with the value that reaches this."""
@@ -30,6 +31,13 @@ _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
 """Key, a string or a part of a collection, and deadline or 0. Parts follow each other."""
 
 _KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
+
+
+class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The attributes of a `Keyspace` that level 7 has added."""
+
+    max_work_ms: int = DEFAULT_MAX_WORK_MS
+    is_max_memory_chosen: bool = False
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -44,6 +52,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         users: in a section of their own, if they have ever changed.
         max_memory: in a section of its own, if there is a limit.
         script: or a library, each in a section of its own.
+        settings: in a section of their own, if they differ from the defaults.
     """
 
     max_value_bytes: int
@@ -54,11 +63,17 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     users: Users | None = None
     max_memory: int = 0
     script: SavedScript | Library | None = None
+    settings: Settings | None = None
 
 
 _NO_CHANGES = Changes()
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Section)
+
+
+def _changed_settings(keyspace: Keyspace) -> Settings | None:
+    settings = Settings(keyspace.max_work_ms, keyspace.is_max_memory_chosen)
+    return None if settings == Settings() else settings
 
 
 def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
@@ -70,6 +85,7 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
     ]
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
     max_memory = keyspace.max_memory
+    settings = _changed_settings(keyspace)
     scripts = keyspace.scripts.saved()
 
     def sections() -> Iterator[bytes]:
@@ -77,6 +93,8 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
             yield _encoder.encode((*head, 0, [], None, users))
         if max_memory:
             yield _encoder.encode((*head, 0, [], None, None, max_memory))
+        if settings is not None:
+            yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
         for script in scripts:
             yield _encoder.encode((*head, 0, [], None, None, 0, script))
         for database, walk, changes in walks:
@@ -143,6 +161,9 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             raise MalformedError(f"not a part of a collection: {error}") from error
     if contents.max_memory:
         keyspace.max_memory = contents.max_memory
+    if contents.settings is not None:
+        keyspace.max_work_ms = contents.settings.max_work_ms
+        keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:
@@ -157,6 +178,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(users))
     if keyspace.max_memory:
         checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
+    if (settings := _changed_settings(keyspace)) is not None:
+        checksum.update(_encoder.encode(settings))
     for script in keyspace.scripts.saved():
         checksum.update(_encoder.encode(script))
     for number, database in enumerate(keyspace.databases):

@@ -14,6 +14,8 @@ WORK_LEVEL: Final = 7
 STEPS_PER_MS: Final = 10_000
 DEFAULT_MAX_WORK_MS: Final = 2_000
 """Below the command timeout, which is below the 5 s after which redis-py sends a command again."""
+LEAST_MAX_WORK_MS: Final = 10
+GREATEST_MAX_WORK_MS: Final = 60_000
 COPIED_PER_STEP: Final = 128
 """Bytes that are copied into new memory, filled or compared."""
 

@@ -7,14 +7,14 @@ import msgspec
 from quorate.kv import level1
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.definition import Command
-from quorate.kv.requests import Request, SetMaxMemory, Transaction, encode_request
+from quorate.kv.requests import Request, Setting, Transaction, encode_request
 from quorate.kv.user_changes import UserChange
 from quorate.kv.users import ANONYMOUS, DEFAULT_ID
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    FirstWrite | Request | Transaction | UserChange | SetMaxMemory
+    FirstWrite | Request | Transaction | UserChange | Setting
 ).decode
 
 
