@@ -29,6 +29,7 @@ from quorate.codec.batch import (
 )
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
+from quorate.replica.failures import ApplyError, Interceptor, Place
 from quorate.replica.session import FrozenSessions, Session, SessionSection
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
@@ -46,6 +47,22 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(SessionSection)
 
 
+class _EntryCursor:
+    """Which commands of which entry the present submission has: after `start`, up to `end`."""
+
+    def __init__(self) -> None:
+        self.index = 0
+        self.start = 0
+        self.end = 0
+
+    def advance(self, commands: int) -> None:
+        self.start = self.end
+        self.end += commands
+
+    def place(self, offset: int) -> Place:
+        return Place(self.index, self.start + offset + 1)
+
+
 class SessionTable:
     """All sessions of the cluster.
 
@@ -59,10 +76,15 @@ class SessionTable:
 
     Args:
         limits: replaced by `restore`.
+
+    Attributes:
+        interceptor: executes each write in place of the machine; only outside of a node.
     """
 
     def __init__(self, limits: SessionLimits) -> None:
+        self.interceptor: Interceptor | None = None
         self._limits = limits
+        self._entry = _EntryCursor()
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
@@ -89,6 +111,10 @@ class SessionTable:
         Those are replies to later writes, and the client can acknowledge none before this one.
         """
         self._admits_oldest = True
+
+    def begin_entry(self, index: int) -> None:
+        """Notes the entry that the next submissions come from, for the places of their commands."""
+        self._entry.index, self._entry.end = index, 0
 
     def expire(self, time_ms: int) -> None:
         """Ends sessions that were idle too long. Call it before the operations of each entry."""
@@ -158,7 +184,11 @@ class SessionTable:
             apply: of the state machine.
             before: called with the number of each write right before it is executed.
             leveled: the state machine, if it limits the work of an entry.
+
+        Raises:
+            ApplyError: `apply` has raised an exception.
         """
+        self._entry.advance(len(submission.commands))
         session = self._sessions.get(submission.session)
         if session is None or session.owner != submission.owner:
             refused = max(1, len(submission.commands))
@@ -175,6 +205,8 @@ class SessionTable:
             before,
             admits_oldest=self._admits_oldest,
             leveled=leveled,
+            entry=self._entry,
+            interceptor=self.interceptor,
         )
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
@@ -323,6 +355,8 @@ def _execute(
     *,
     admits_oldest: bool,
     leveled: LeveledMachine | None,
+    entry: _EntryCursor,
+    interceptor: Interceptor | None,
 ) -> tuple[Outcome, ...]:
     """Executes those commands that may be executed now, in order."""
     acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
@@ -350,7 +384,14 @@ def _execute(
         else:
             if before is not None:
                 before(seq)
-            outcome = apply(command)
+            try:
+                outcome = (
+                    apply(command)
+                    if interceptor is None
+                    else interceptor(entry.place(seq - first_seq), command, apply)
+                )
+            except Exception as error:
+                raise ApplyError(entry.place(seq - first_seq), command) from error
             stored[seq] = (crc32c(command), outcome)
             reply_bytes += len(outcome)
             if ordered:

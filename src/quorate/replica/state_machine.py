@@ -67,10 +67,11 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply.
 
-        It never raises, whatever the bytes: the command is in the log, and would stop every server
-        at every start. A command that fails or cannot be decoded gets a reply that says so, the
-        same on every server. The reply is stored until the client has acknowledged it, so keep it
-        small.
+        A command that fails or cannot be decoded gets a reply that says so, the same on every
+        server. The reply is stored until the client has acknowledged it, so keep it small.
+
+        It never raises, whatever the bytes. The command is in the log, so an exception stops every
+        server at every start, with an `ApplyError` that says where the command stands.
         """
         ...
 

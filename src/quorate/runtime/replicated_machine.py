@@ -26,6 +26,7 @@ from quorate.node.service import Service
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
+from quorate.replica.failures import ApplyError
 from quorate.replica.state_machine import StateMachine
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.disk import DirectoryDisk
@@ -288,6 +289,8 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         _log.error("node %d has stopped: %r", self._node_id, error, exc_info=error)
         if self._driver is not None:
             self._driver.stop()
+        if isinstance(error, ApplyError) and error.__cause__ is not None:
+            error = error.__cause__  # callers catch the exceptions of their own machine
         self._client.failure = error
         self._client.end(error)
 
