@@ -80,6 +80,15 @@ groups:
             Run `quorate explain`. If the cluster has a leader, it is overloaded: look at the
             processors, the disks and SLOWLOG GET.
 
+      - alert: QuorateLimitReached
+        expr: increase(quorate_limit_refusals_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has refused commands at the limit {{ $labels.limit }}."
+          action: >-
+            A program may be stuck, for libraries swallow such errors. The node's log names command
+            and client, and `quorate explain` says what to do.
+
   - name: quorate-resources
     rules:
       - alert: QuorateSlowDisk

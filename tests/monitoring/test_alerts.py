@@ -76,6 +76,9 @@ CASES = {
         *of('quorate_errors_total{code="UNAVAILABLE"}', growing(9), at_the_end(0, 500, 3)),
         {'quorate_errors_total{code="WRONGTYPE"}': growing(9)},
     ],
+    "QuorateLimitReached": of(
+        'quorate_limit_refusals_total{limit="work"}', at_the_end(0, 1), steady(7)
+    ),
     "QuorateSlowDisk": [syncs(20), syncs(5)],
     "QuorateDiskFilling": [disk(2 * GIB), disk(3 * GIB)],
     "QuorateSnapshotFailed": of("quorate_snapshot_failed", steady(1), steady(0)),

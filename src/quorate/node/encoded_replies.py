@@ -21,3 +21,15 @@ def split_replies(data: bytes, end: int = 0) -> Iterator[bytes]:
                 case _:
                     pass
         yield data[begin:end]
+
+
+def errors_in(data: bytes) -> Iterator[bytes]:
+    """Yields the errors in encoded replies, those inside of arrays too."""
+    end = 0
+    while end < len(data):
+        line = data[end : data.index(b"\n", end) + 1]
+        end += len(line)
+        if line.startswith(b"-"):
+            yield line
+        elif line.startswith(b"$") and int(line[1:]) >= 0:
+            end += int(line[1:]) + 2

@@ -1,8 +1,10 @@
-"""Counts error replies by their code."""
+"""Counts error replies by their code, and finds those that a limit has caused."""
 
+import re
 from typing import Final
 
-from quorate.node.encoded_replies import split_replies
+from quorate.node.encoded_replies import errors_in, split_replies
+from quorate.node.refusals import limit_of
 
 _CODES = """
 ERR EXECABORT EXECUTED MISMATCH NOAUTH NOPERM NOSCRIPT NOTEXECUTED NOTLEADER OOM SESSIONEXPIRED
@@ -12,10 +14,19 @@ _OTHER = "other"
 """For all further codes: a script can answer with any."""
 _LONGEST_CODE: Final = 32
 _MINUS: Final = 0x2D
+_STAR: Final = 0x2A
+_INNER_ERROR: Final = re.compile(rb"\n(-[A-Z][^\n]*)")
 
 
 def _is_error(reply: bytes) -> bool:
     return len(reply) > 0 and reply[0] == _MINUS
+
+
+def _limits_in(replies: bytes) -> list[str] | None:
+    # The search is quick, but also finds lines of values. Only the walk tells them from errors.
+    if not (_is_error(replies) or any(map(limit_of, _INNER_ERROR.findall(replies)))):
+        return None
+    return [limit for limit in map(limit_of, errors_in(replies)) if limit is not None]
 
 
 class ErrorCounts:
@@ -33,15 +44,25 @@ class ErrorCounts:
     def reset(self) -> None:
         self.by_code = dict.fromkeys([*_CODES.split(), _OTHER], 0)
 
-    def look_at(self, replies: bytes, count: int) -> None:
-        """Counts the errors among `count` encoded replies."""
+    def look_at(self, replies: bytes, count: int, *, is_read: bool = False) -> list[str] | None:
+        """Counts the errors among `count` encoded replies.
+
+        Returns:
+            The limit of each error that one has caused, also inside of the reply to a transaction
+            or a batch, which are no reads. None or an empty list if there is no such error.
+        """
         if count == 1:
             if _is_error(replies):
                 self._add(replies)
-        elif _is_error(replies) or replies.find(b"\n-") >= 0:  # `in` takes much longer
-            for reply in split_replies(replies):
-                if _is_error(reply):
-                    self._add(reply)
+                return _limits_in(replies)
+            is_array = not is_read and len(replies) > 0 and replies[0] == _STAR
+            return _limits_in(replies) if is_array and replies.find(b"\n-") >= 0 else None
+        if not _is_error(replies) and replies.find(b"\n-") < 0:  # `in` takes much longer
+            return None
+        for reply in split_replies(replies):
+            if _is_error(reply):
+                self._add(reply)
+        return _limits_in(replies)
 
     def _add(self, error: bytes) -> None:
         code = error[:_LONGEST_CODE].split()[0][1:].decode("latin-1")

@@ -13,6 +13,7 @@ from quorate.node.connection import Answers, Slot
 from quorate.node.histogram import Histogram
 from quorate.node.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitors import Monitors
+from quorate.node.refusals import Refusals
 from quorate.node.slow_log import SlowLog
 from quorate.raft.ready import LogWrite
 
@@ -25,6 +26,7 @@ class Meter:
 
     Attributes:
         answers: gets the answered requests of all connections.
+        refusals: those at a limit.
         slow_log: for `SLOWLOG`.
         events: for `LATENCY`.
         monitors: the clients that have sent `MONITOR`.
@@ -35,6 +37,7 @@ class Meter:
 
     def __init__(self) -> None:
         self.answers = Answers()
+        self.refusals = Refusals()
         self.slow_log = SlowLog()
         self.events = LatencyEvents()
         self.monitors = Monitors()
@@ -110,6 +113,7 @@ class Meter:
         """Counts commands and their errors from 0 again."""
         self._durations = [None] * len(COMMANDS)
         self.answers.errors.reset()
+        self.refusals.reset()
 
     # ------------------------------------------------------------------ the log and Raft
 

@@ -93,6 +93,11 @@ METRICS = (
         lambda node: {(code,): n for code, n in node.meter.answers.errors.by_code.items()},
     ),
     Metric(
+        "quorate_limit_refusals_total{limit}",
+        "Commands that were refused at a limit, also inside of a transaction or a script.",
+        lambda node: {(limit,): n for limit, n in node.meter.refusals.by_limit.items()},
+    ),
+    Metric(
         "quorate_slow_commands_total",
         "Entries that were added to the slow log.",
         lambda node: node.meter.slow_log.added,
