@@ -5,6 +5,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from quorate.node.refusals import RefusalStatus
+
 EXPIRY_WARNING_DAYS = 30
 """How long before the end of a certificate the warnings begin."""
 
@@ -156,6 +158,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
         archive: None without `--archive`.
+        refusals: the limits at which it has refused commands lately.
         durable_index: up to which index its disk holds the log; None from an earlier release.
     """
 
@@ -199,6 +202,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     certificates: tuple[CertificateStatus, ...] = ()
     archive: ArchiveStatus | None = None
     durable_index: int | None = None
+    refusals: tuple[RefusalStatus, ...] = ()
 
 
 class Statistics(msgspec.Struct):

@@ -5,6 +5,7 @@ import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
+from quorate.node.refusals import describe_refusals
 from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
 from quorate.runtime.durations import format_duration
@@ -60,6 +61,7 @@ def explanation(
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
     lines += [*expiry_warnings(members), *_archive_warnings(members)]
+    lines += [f"node {s.id} {describe_refusals(each)}" for s in members for each in s.refusals]
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, True
