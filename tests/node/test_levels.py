@@ -7,9 +7,12 @@ from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import SnapshotSettings
-from quorate.wire.announcement import LEVELS
+from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS, Levels
 
 LATEST = LEVELS.highest
+RELEASED = LEVELS.offered
+LAST_RELEASE = Levels(1, RELEASED)
+OTHER_DRAFT = msgspec.structs.replace(PREVIEW_LEVELS, draft=LEVELS.draft + 1)
 
 
 def use_levels(cluster, levels):
@@ -112,7 +115,7 @@ def test_silent_member_may_have_the_earlier_release(unused):
     restart(unused, unused[3])
     unused.crash(unused[3])
     unused.run(SECOND)
-    assert unused.run_until_led().node.level.latest_of(3) == LATEST
+    assert unused.run_until_led().node.level.latest_of(3) == RELEASED
     restart(unused, unused[2])
     assert levels(unused) == {1}
     unused.restart(unused[3])
@@ -194,7 +197,7 @@ def test_commands_wait_on_a_follower_that_has_only_the_first_entry():
 
 
 def test_operator_raises_the_level(cluster):
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, PREVIEW_LEVELS)
     for server in list(cluster.up):
         restart(cluster, server)
     assert levels(cluster) == {1}
@@ -228,7 +231,7 @@ def test_nothing_to_raise():
 
 
 def test_write_is_repeated_after_the_level_was_raised(cluster):
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, PREVIEW_LEVELS)
     for server in list(cluster.up):
         restart(cluster, server)
     client = cluster.leader.connect()
@@ -251,19 +254,19 @@ def test_member_that_is_behind(cluster):
         cluster.run(SECOND)
         leader = cluster.leader
     reply = ask(cluster, leader.connect(), "QUORATE.LEVEL", "RAISE")
-    assert f"member 3 does not know level {LATEST}" in str(reply)
+    assert f"member 3 does not know level {RELEASED}" in str(reply)
     status = leader.node.status()
-    assert (status.level, status.latest_level) == (1, LATEST)
+    assert (status.level, status.latest_level) == (1, RELEASED)
     assert {member.id: member.latest_level for member in status.members} == {
-        1: LATEST,
-        2: LATEST,
+        1: RELEASED,
+        2: RELEASED,
         3: 1,
     }
 
 
 def test_wrong_clocks(cluster):
     """Nodes compare their clocks when they connect, so a restart is needed after the correction."""
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, PREVIEW_LEVELS)
     cluster.clock_errors_ms.update({1: 10_000, 2: -10_000})
     for server in list(cluster.up):
         restart(cluster, server)
@@ -287,3 +290,61 @@ def test_earlier_release_does_not_start():
         UnknownLevelError, match=f"has level {LATEST}, and this server knows none after 1"
     ):
         cluster.run(SECOND)
+
+
+# --------------------------------------------------------------------- drafts
+
+
+def restart_with(cluster, *levels_of_each):
+    for server, its_levels in zip(list(cluster.up), levels_of_each, strict=True):
+        use_levels(cluster, its_levels)
+        restart(cluster, server)
+
+
+def raise_level(cluster):
+    reply = ask(cluster, cluster.leader.connect(), "QUORATE.LEVEL", "RAISE")
+    cluster.run(SECOND)
+    return reply
+
+
+def test_existing_cluster_gets_a_draft_only_if_all_members_preview_it(cluster):
+    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    assert raise_level(cluster) == b"OK"
+    assert raise_level(cluster) == b"The cluster has the latest level"
+    assert {server.node.status().latest_level for server in cluster.up} == {RELEASED}
+    restart_with(cluster, PREVIEW_LEVELS, LEVELS, PREVIEW_LEVELS)
+    assert "start all members with this release and --preview-level" in str(raise_level(cluster))
+    assert levels(cluster) == {RELEASED}
+    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, PREVIEW_LEVELS)
+    assert raise_level(cluster) == b"OK"
+    assert levels(cluster) == {LATEST}
+
+    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    assert levels(cluster) == {LATEST}
+    assert {server.node.status().latest_level for server in cluster.up} == {LATEST}
+    assert raise_level(cluster) == b"The cluster has the latest level"
+
+
+def test_members_with_different_drafts_keep_the_released_level(cluster):
+    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    raise_level(cluster)
+    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, OTHER_DRAFT)
+    reply = str(raise_level(cluster))
+    assert f"draft {LEVELS.draft} of level {LATEST}" in reply
+    assert f"draft {OTHER_DRAFT.draft} of level {LATEST}" in reply
+    assert levels(cluster) == {RELEASED}
+
+
+@pytest.mark.parametrize("third", [LAST_RELEASE, OTHER_DRAFT])
+def test_new_cluster_with_a_member_that_lacks_the_draft_stays_without_it(third):
+    cluster = Cluster(levels=third)
+    use_levels(cluster, LEVELS)
+    for node in (1, 2):
+        cluster[node].start()
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    assert levels(cluster) == {RELEASED}
+    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    assert levels(cluster) == {RELEASED}
+    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, PREVIEW_LEVELS)
+    assert levels(cluster) == {LATEST}

@@ -12,14 +12,14 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.machine import KeyValueMachine
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
-from quorate.wire.announcement import PREVIEW_LEVELS
+from quorate.wire.announcement import LEVELS
 
 
 def new_state(max_value_bytes, limits):
     return ReplicatedState(
         KeyValueMachine(max_value_bytes),
         SessionTable(limits),
-        latest_level=PREVIEW_LEVELS.highest,
+        latest_level=LEVELS.highest,
     )
 
 

@@ -16,10 +16,10 @@ from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord, SourceError
 from quorate.transfer.snapshot import records_of
-from quorate.wire.announcement import PREVIEW_LEVELS
+from quorate.wire.announcement import LEVELS
 
 
-def sections_of(server, level=PREVIEW_LEVELS.highest):
+def sections_of(server, level=LEVELS.highest):
     parts = list(server.machine.snapshot())
     return [
         msgspec.msgpack.encode(((1, 1, 0, level, 0), number, number == len(parts), [], [part]))
@@ -66,7 +66,7 @@ def test_all_types_in_all_sizes():
     assert others == [ScriptRecord(b"return 1"), LibraryRecord(LIBRARY)]
 
 
-@pytest.mark.parametrize("level", range(1, PREVIEW_LEVELS.highest + 1))
+@pytest.mark.parametrize("level", range(1, LEVELS.highest + 1))
 def test_states_of_every_level(level):
     max_value_bytes, limits = SETTINGS["small"]
     machine = KeyValueMachine(max_value_bytes)

@@ -102,7 +102,7 @@ def test_new_fields_are_appended_to_the_hello_of_the_first_release() -> None:
     mine = msgspec.structs.replace(THEM, levels=Levels(1, 7), features=("a new kind of frame",))
     fields = msgspec.msgpack.decode(encode_hello(mine))
     known = msgspec.msgpack.decode(HELLO_OF_THE_FIRST_RELEASE)
-    assert fields == [*known, [1, 7], ["a new kind of frame"], None, None, 0, 0, 0]
+    assert fields == [*known, [1, 7, 0, False], ["a new kind of frame"], None, None, 0, 0]
     assert decode_hello(encode_hello(mine)) == mine
 
 
@@ -119,6 +119,33 @@ def test_servers_without_a_common_level_refuse_each_other_and_say_which_is_neede
     )
     assert refuse_reason(ME, theirs, **MET) == reason
     assert refuse_reason(theirs, ME, **NEVER_MET) == reason
+
+
+@pytest.mark.parametrize(
+    ("levels", "rules"),
+    [
+        (Levels(1, 7, draft=2), "draft 2 of level 7"),
+        (Levels(1, 7), "the released level 7"),
+        (Levels(1, 8, draft=1), "the released level 7"),
+    ],
+)
+def test_another_draft_is_refused_only_when_its_level_is_in_force(
+    levels: Levels, rules: str
+) -> None:
+    theirs = msgspec.structs.replace(THEM, levels=levels)
+    at_level_6 = msgspec.structs.replace(ME, levels=Levels(6, 7, draft=1))
+    assert refuse_reason(at_level_6, theirs, **MET) is None
+    at_level_7 = msgspec.structs.replace(ME, levels=Levels(7, 7, draft=1))
+    reason = refuse_reason(at_level_7, theirs, **MET)
+    assert f"node 2 knows {rules} and node 1 runs draft 1 of level 7, so they" in str(reason)
+    assert refuse_reason(theirs, at_level_7, **NEVER_MET) == reason
+
+
+def test_the_same_draft_is_accepted_whether_it_is_previewed_or_not() -> None:
+    mine = msgspec.structs.replace(ME, levels=Levels(7, 7, draft=1, previews=True))
+    theirs = msgspec.structs.replace(THEM, levels=Levels(1, 7, draft=1))
+    assert decode_hello(encode_hello(mine)) == mine
+    assert refuse_reason(mine, theirs, **MET) is None
 
 
 # --------------------------------------------------------------------- data directories

@@ -3,9 +3,11 @@
 A level stands for everything that an entry of the log can mean (`wire.announcement`). Nodes that do
 not know the level in force are refused. So the operator raises the level of a cluster. A cluster
 that was never written to takes a later one by itself, if that keeps out no node that has served.
+
+A draft is for new clusters. One that has a released level gets it only if all members preview it.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
@@ -17,7 +19,7 @@ from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import decode_level
-from quorate.wire.announcement import Levels
+from quorate.wire.announcement import Levels, describe_rules
 
 
 def _has_writes(entry: Entry) -> bool:
@@ -71,6 +73,11 @@ class ClusterLevel:
         return self._replica.state.level
 
     @property
+    def offered(self) -> int:
+        """The latest level that this node offers; see `latest_of`."""
+        return self._offered_with(self.levels)
+
+    @property
     def for_clients(self) -> int:
         """The level by which commands are parsed.
 
@@ -107,9 +114,15 @@ class ClusterLevel:
         self._announced[node] = levels
 
     def latest_of(self, node: NodeId) -> int | None:
-        """Returns the latest level that a member knows; None if it was not heard yet."""
+        """Returns the latest level that a member offers; None if it was not heard yet.
+
+        That is a draft only if the member previews it, or the cluster has it already.
+        """
         levels = self._announced.get(node)
-        return None if levels is None else levels.highest
+        return None if levels is None else self._offered_with(levels)
+
+    def _offered_with(self, levels: Levels) -> int:
+        return levels.highest if levels.highest <= self._coming else levels.offered
 
     def begin_turn(self, now: int) -> None:
         """Raises the level of a cluster that was never written to, and takes in new entries."""
@@ -117,7 +130,7 @@ class ClusterLevel:
             return
         self.is_latest = self.present == self.levels.highest
         raft = self._raft
-        if raft.is_leader and not self._was_written_to and self._coming < self.levels.highest:
+        if raft.is_leader and not self._was_written_to and self._coming < self._aim(self.levels):
             self._raise_if_unused(now)
         first_new = max(self._last_seen, raft.log_start.index) + 1
         self._note_changes(map(raft.entry_at, range(first_new, raft.last_index + 1)))
@@ -127,6 +140,11 @@ class ClusterLevel:
         for entry in entries:
             if entry.kind is EntryKind.LEVEL:
                 self._last_change = (entry.index, decode_level(entry.data).level)
+
+    def _aim(self, levels: Levels) -> int:
+        """Returns the latest level that a member of these levels lets an unused cluster take."""
+        shared = self.levels.latest_shared(levels)
+        return shared if self._coming == 1 else min(shared, levels.offered)
 
     def _raise_if_unused(self, now: int) -> None:
         raft = self._raft
@@ -155,11 +173,11 @@ class ClusterLevel:
             for follower in raft.followers.values()
         ):
             return 1
-        known = [self.latest_of(member.id) for member in raft.configuration.members]
-        return min(level for level in known if level is not None)
+        known = [self._announced.get(member.id) for member in raft.configuration.members]
+        return min(self._aim(levels) for levels in known if levels is not None)
 
     def raise_to_latest(self, now: int, *, leader_address: str | None) -> bool:
-        """Raises the level of the cluster to the latest one that a member knows.
+        """Raises the level of the cluster to the latest one that a member offers.
 
         Args:
             now: the present time.
@@ -169,7 +187,7 @@ class ClusterLevel:
             Whether there was anything to raise.
 
         Raises:
-            CommandError: this node does not lead, a member does not know that level or was not
+            CommandError: this node does not lead, a member does not offer that level or was not
                 heard, or the members' clocks differ.
         """
         if not self._raft.is_leader:
@@ -180,12 +198,7 @@ class ClusterLevel:
         latest = max(known.values())
         if latest <= self.present:
             return False
-        behind = [node for node, level in known.items() if level < latest]
-        if behind:
-            raise CommandError(
-                f"member {', '.join(map(str, behind))} does not know level {latest} yet, or was "
-                "not heard since this node started: install the latest release there first"
-            )
+        self._check_all_offer(latest, known)
         date_ms = self.dates.majority_date(self._raft.configuration, now)
         if date_ms is None:
             raise CommandError(
@@ -194,3 +207,25 @@ class ClusterLevel:
             )
         self._replica.set_level(LevelChange(latest, date_ms), now)
         return True
+
+    def _check_all_offer(self, level: int, offered: Mapping[NodeId, int]) -> None:
+        draft = self.levels.draft_of(level)
+        behind = ", ".join(str(node) for node, latest in offered.items() if latest < level)
+        if behind and draft:
+            raise CommandError(
+                f"member {behind} does not offer level {level}, which is a draft, or was not heard "
+                "since this node started: start all members with this release and "
+                "--preview-level, or all without that option"
+            )
+        if behind:
+            raise CommandError(
+                f"member {behind} does not know level {level} yet, or was not heard since this "
+                "node started: install the latest release there first"
+            )
+        for node in offered:
+            its_draft = self._announced[node].draft_of(level)
+            if its_draft != draft:
+                raise CommandError(
+                    f"member {node} knows {describe_rules(level, its_draft)} and the leader "
+                    f"{describe_rules(level, draft)}: install one release on all members first"
+                )

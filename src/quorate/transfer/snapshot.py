@@ -33,7 +33,7 @@ from quorate.transfer.records import (
     set_records,
     sorted_set_records,
 )
-from quorate.wire.announcement import PREVIEW_LEVELS
+from quorate.wire.announcement import LEVELS
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
 
@@ -85,7 +85,7 @@ def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
         state = _state_decoder.decode(data)
         if is_whole or state.number != number:
             raise _unreadable(f"section {state.number} is out of place")
-        if state.head.level > PREVIEW_LEVELS.highest:
+        if state.head.level > LEVELS.highest:
             raise _unreadable(f"it has level {state.head.level}")
         for section in state.machine:
             yield from _level1_items(section) if state.head.level == 1 else _section_items(section)

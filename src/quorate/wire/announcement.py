@@ -3,6 +3,8 @@
 - A *level* is a number that stands for everything that an entry of the log can mean. Servers of one
   cluster keep equal states only if each knows the level in force. So every change of what an entry
   does is a new level, and servers without a common level refuse each other.
+- A *draft* is a level that is not released yet. Its rules may still change, so it has a number that
+  rises with each change. Two drafts of one level count as two different levels.
 - A *feature* is the name of an extension of the protocol between servers: another kind of frame or
   message, or a field that must not be ignored. **It is used only towards a server that has
   announced it** (`PeerConnection.hello`). A feature never changes what an entry does, and its name
@@ -19,14 +21,33 @@ _Level = Annotated[int, msgspec.Meta(ge=1)]
 
 
 class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The levels that a server knows, both ends included."""
+    """The levels that a server knows.
+
+    Attributes:
+        lowest: the first of them.
+        highest: the last of them.
+        draft: the number of the draft of `highest`; 0 if that level is released.
+        previews: whether the operator lets an existing cluster be raised to that draft.
+    """
 
     lowest: _Level
     highest: _Level
+    draft: int = 0
+    previews: bool = False
 
-    def overlap(self, other: "Levels") -> bool:
-        """Tells whether there is a level that both know."""
-        return self.lowest <= other.highest and other.lowest <= self.highest
+    @property
+    def offered(self) -> int:
+        """The latest level to which an existing cluster may be raised."""
+        return self.highest - 1 if self.draft and not self.previews else self.highest
+
+    def draft_of(self, level: int) -> int:
+        """Returns the number of the draft of a level; 0 if the level is released."""
+        return self.draft if level == self.highest else 0
+
+    def latest_shared(self, other: "Levels") -> int:
+        """Returns the latest level of which both know the same rules, whatever `lowest` is."""
+        level = min(self.highest, other.highest)
+        return level if self.draft_of(level) == other.draft_of(level) else level - 1
 
     def __str__(self) -> str:
         if self.lowest == self.highest:
@@ -34,15 +55,19 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return f"levels {self.lowest} to {self.highest}"
 
 
+def describe_rules(level: int, draft: int) -> str:
+    """Names a level together with its draft, for a message."""
+    return f"draft {draft} of level {level}" if draft else f"the released level {level}"
+
+
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a server that announces none."""
 
-LEVELS = Levels(1, 7)
-"""The levels of this release."""
+LEVELS = Levels(1, 7, draft=1)
+"""The levels of this release. Raise `draft` with each change of what an entry does at level 7."""
 
-PREVIEW_LEVELS = LEVELS
-"""What `--preview-level` offers: also the next level while it is being built; there is none now.
-Later releases may not open the data of such a level."""
+PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)
+"""What a server announces with `--preview-level`."""
 
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""

@@ -12,7 +12,7 @@ import msgspec
 from quorate.codec.errors import DecodeError
 from quorate.raft.configuration import MAX_NODE_ID, Membership, NodeId
 from quorate.raft.ready import Acknowledged
-from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels
+from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, describe_rules
 
 PROTOCOL_VERSION = 2
 """Never changes: the first release refuses any other. Levels and features announce what is new."""
@@ -51,7 +51,6 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         first_term: the sender's term when its process started; None if unknown.
         first_index: the last index of its log then; None if unknown.
         date_ms: what its clock shows, in milliseconds since 1970; 0 from an earlier release.
-        draft: which draft of `levels.highest` it knows; 0 if that level is released.
         memory_bytes: the memory that its process may use; 0 if unknown.
     """
 
@@ -71,7 +70,6 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     first_term: int | None = None
     first_index: int | None = None
     date_ms: int = 0
-    draft: int = 0
     memory_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
@@ -213,13 +211,9 @@ def refuse_reason(
             f"node {they} belongs to cluster {theirs.cluster_id!r} and node {me} to cluster "
             f"{mine.cluster_id!r}: check the members' peer addresses and data directories"
         )
-    if not theirs.levels.overlap(mine.levels):
-        older, newer = sorted((mine, theirs), key=lambda hello: hello.levels.highest)
-        return (
-            f"node {older.sender} knows {older.levels} and node {newer.sender} {newer.levels}, so "
-            f"they cannot keep equal data: install a release of quorate on node {older.sender} "
-            f"that knows level {newer.levels.lowest}"
-        )
+    level_reason = _level_reason(mine, theirs)
+    if level_reason is not None:
+        return level_reason
     if they == me:
         return (
             f"the servers at both ends say that they are node {me}: give each server an id of "
@@ -269,6 +263,25 @@ def refuse_reason(
             f"start it on an empty one with `quorate serve --join`, and `quorate member rejoin` it"
         )
     return None
+
+
+def _level_reason(mine: Hello, theirs: Hello) -> str | None:
+    """Returns why two servers are refused that have no level in common."""
+    other, raised = sorted((mine, theirs), key=lambda hello: (hello.levels.lowest, hello.sender))
+    level = raised.levels.lowest
+    if level <= mine.levels.latest_shared(theirs.levels):
+        return None
+    if other.levels.highest < level:
+        return (
+            f"node {other.sender} knows {other.levels} and node {raised.sender} {raised.levels}, "
+            f"so they cannot keep equal data: install a release of quorate on node {other.sender} "
+            f"that knows level {level}"
+        )
+    return (
+        f"node {other.sender} knows {describe_rules(level, other.levels.draft_of(level))} and node "
+        f"{raised.sender} runs {describe_rules(level, raised.levels.draft_of(level))}, so they "
+        "cannot keep equal data: run the release of quorate that wrote the cluster's data on both"
+    )
 
 
 def _copy_reason(
