@@ -71,7 +71,8 @@ def test_help_comes_from_the_server(servers):
 
 
 _IN_A_TERMINAL = """
-import os, pty, sys
+import os, pty, signal, sys
+signal.signal(signal.SIGINT, signal.SIG_IGN)  # as after `&` in a script, however pytest was started
 sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
 """
 

@@ -7,6 +7,7 @@ line, for scripts.
 import contextlib
 import os
 import re
+import signal
 import sys
 from collections.abc import Sequence
 
@@ -81,6 +82,8 @@ class _Shell:
 
     def run_prompt(self) -> None:
         """Executes what is typed, until Ctrl-D."""
+        # Ctrl-C is a key of the prompt, also if the parent ignores it, as after `&` in a script.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         read_line = line_editor(self._complete)
         while True:
             try:
