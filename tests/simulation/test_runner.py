@@ -1,5 +1,7 @@
 """The runs of a swarm: options, counted events, failures, and how they are reduced."""
 
+from collections import deque
+
 import msgspec
 import pytest
 from tests.faults import raft_plants, storage_plants
@@ -179,7 +181,10 @@ def test_objects_of_a_node_are_counted():
     world.run()
     node = world.nodes[NodeId(1)]
     check_memory(NodeId(1), node, keys=20)
-    vars(node)["leaked"] = [object() for _ in range(10_000)]
+    # Seed 1901707 failed for the ids of 477 lost proposals, which are remembered up to a limit.
+    vars(node)["history"] = deque(range(10_000), maxlen=10_000)
+    check_memory(NodeId(1), node, keys=20)
+    vars(node)["leaked"] = deque(range(1_000, 11_000))
     with pytest.raises(InvariantError, match="holds 10"):
         check_memory(NodeId(1), node, keys=20)
 

@@ -66,8 +66,8 @@ def test_all_types_in_all_sizes():
     assert others == [ScriptRecord(b"return 1"), LibraryRecord(LIBRARY)]
 
 
-@pytest.mark.parametrize("level", range(1, LEVELS.highest + 1))
-def test_states_of_every_level(level):
+@pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
+def test_states_of_every_released_level(level):
     max_value_bytes, limits = SETTINGS["small"]
     machine = KeyValueMachine(max_value_bytes)
     state = ReplicatedState(machine, SessionTable(limits), latest_level=level)

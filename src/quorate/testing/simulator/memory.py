@@ -5,6 +5,7 @@ can be reached from it are counted.
 """
 
 import gc
+from collections import deque
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 
 from quorate.node.node import Node
@@ -15,7 +16,7 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 """Types of objects that are not followed; a method would lead to the simulator."""
 
 _OBJECTS = 800
-"""A node without entries and sessions holds a third of these, or half."""
+"""A node without entries and sessions holds about three quarters of these."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
@@ -63,5 +64,15 @@ def _count_objects(node: Node) -> int:
         if id(visited) in seen or isinstance(visited, _SHARED):
             continue
         seen.add(id(visited))
-        to_visit.extend(gc.get_referents(visited))
+        to_visit.extend(_held_by(visited))
     return len(seen)
+
+
+def _held_by(holder: object) -> list[object]:
+    """Leaves out the numbers in a queue with a maximum length: they are a history, not a leak.
+
+    After hundreds of lost messages, `RemoteCalls` remembers the ids of hundreds of proposals.
+    """
+    if isinstance(holder, deque) and holder.maxlen is not None:
+        return [item for item in holder if not isinstance(item, int)]
+    return gc.get_referents(holder)
