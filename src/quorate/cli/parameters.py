@@ -73,13 +73,13 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
     """A number of bytes, with or without a unit, or `never`.
 
     Args:
-        unbounded: the value of `never`.
+        unbounded: the value of `never`; None if that word is refused.
     """
 
     name = "size"
     _UNITS: ClassVar = {"": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
 
-    def __init__(self, *, unbounded: int) -> None:
+    def __init__(self, *, unbounded: int | None = None) -> None:
         self._unbounded = unbounded
 
     def convert(
@@ -89,13 +89,14 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type 
         ctx: click.Context | None,
     ) -> int:
         text = str(value).strip()
-        if text in {"never", str(self._unbounded)}:
+        if self._unbounded is not None and text in {"never", str(self._unbounded)}:
             return self._unbounded
         found = re.fullmatch(r"([0-9]{1,15}) ?([A-Z]*)", text.upper(), re.ASCII)
         if found is None or found[2] not in self._UNITS:
+            never = "" if self._unbounded is None else ", or never"
             self.fail(
                 f"{value!r} is not a size: write a number of bytes, a number followed by KiB, MiB "
-                "or GiB, or never",
+                f"or GiB{never}",
                 param,
                 ctx,
             )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from quorate.cli.config_file import use_config_file
 from quorate.cli.errors import CommandFailure, ExitStatus
@@ -20,7 +21,7 @@ from quorate.cli.serve_options import (
     DEFAULT_ARCHIVE_HOLD_BYTES,
     ConfigError,
     ServeOptions,
-    server_config,
+    fitted_server_config,
 )
 from quorate.kv.keyspace import LARGEST_VALUE_BYTES
 from quorate.node.limits import NodeLimits
@@ -29,6 +30,7 @@ from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.environment import ServerEnvironment
 from quorate.runtime.listening import CannotListenError
+from quorate.runtime.process_setup import make_threads_small
 from quorate.runtime.server import ServerConfig, StartError, run_server
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.storage.errors import StorageError
@@ -240,6 +242,23 @@ _STOP_MARGIN_S = 6.0
     "cluster has level 1.",
 )
 @click.option(
+    "--memory",
+    metavar="SIZE",
+    type=Size(),
+    envvar="QUORATE_MEMORY",
+    help="The memory that this node may use; by default what its cgroup, `ulimit` and the machine "
+    "allow. With little of it, the defaults of --max-connections, --max-value-bytes, "
+    "--max-raft-state and --archive-hold are lower.",
+)
+@click.option(
+    "--maxmemory",
+    metavar="SIZE",
+    type=Size(),
+    envvar="QUORATE_MAXMEMORY",
+    help="The cluster's limit on its data, unless CONFIG SET has chosen one; 0 for none. By "
+    "default a new cluster gets what its smallest voter survives. Use the same value on all nodes.",
+)
+@click.option(
     "--max-raft-state",
     metavar="SIZE",
     type=Size(unbounded=NEVER),
@@ -283,8 +302,8 @@ _STOP_MARGIN_S = 6.0
     "--preview-level",
     is_flag=True,
     envvar="QUORATE_PREVIEW_LEVEL",
-    help="Offer a level that is still being built, to try its commands. This release has none, so "
-    "the option changes nothing.",
+    help="Let an existing cluster be raised to a level that is still a draft, once all members "
+    "have this option. Later releases may not open its data.",
 )
 @click.option(
     "--enable-debug-command",
@@ -310,6 +329,7 @@ def serve(
     --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
     variables, and these override the file.
     """
+    make_threads_small()
     start_log(log_format)
     config = _config_of(ctx)
     if stop_with_stdin:
@@ -332,8 +352,11 @@ def serve(
 
 
 def _config_of(ctx: click.Context) -> ServerConfig:
+    given = {
+        name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
     try:
-        return server_config(msgspec.convert(ctx.params, ServeOptions))
+        return fitted_server_config(msgspec.convert(ctx.params, ServeOptions), given=given)
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
 

@@ -5,7 +5,7 @@ Options that contradict each other are refused here, before anything is written.
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -20,6 +20,7 @@ from quorate.clerk.addresses import (
 )
 from quorate.kv.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
+from quorate.node.memory_plan import LEAST_MEMORY_BYTES, MemoryPlan
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
@@ -27,6 +28,7 @@ from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.access import read_password
 from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.directory_names import directory_name_problem
+from quorate.runtime.memory import Memory, find_memory
 from quorate.runtime.server import ServerConfig
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
@@ -74,6 +76,8 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     max_connections: int
     max_key_bytes: int
     max_value_bytes: int
+    memory: int | None
+    maxmemory: int | None
     max_raft_state: int
     archive: str | None
     archive_hold: int
@@ -149,10 +153,50 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
             levels=PREVIEW_LEVELS if options.preview_level else LEVELS,
+            max_memory=options.maxmemory,
             admin_password=password,
             resets_admin=options.reset_admin,
         ),
     )
+
+
+# ---------------------------------------------------------------------- memory
+
+
+def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> ServerConfig:
+    """Makes the configuration, with limits that the node's memory allows.
+
+    Args:
+        options: all of them.
+        given: the names of those that the operator has set; they stay as they are.
+
+    Raises:
+        ConfigError: see `server_config`.
+    """
+    memory = _memory(options)
+    plan = MemoryPlan(memory.size)
+    shares = {
+        "max_connections": plan.connections,
+        "max_value_bytes": plan.value_bytes,
+        "max_raft_state": plan.log_bytes,
+        "archive_hold": plan.log_bytes,
+    }
+    lowered = {
+        name: min(share, getattr(options, name))
+        for name, share in shares.items()
+        if name not in given
+    }
+    config = server_config(msgspec.structs.replace(options, **lowered))
+    return msgspec.structs.replace(config, memory=memory, settings=plan.fit(config.settings))
+
+
+def _memory(options: ServeOptions) -> Memory:
+    if options.memory is None:
+        here = sum(is_loopback(member.peer_address) for member in parse_members(options.members))
+        return find_memory(nodes_on_machine=max(1, here))
+    if options.memory < LEAST_MEMORY_BYTES:
+        raise ConfigError(f"--memory: a node needs at least {LEAST_MEMORY_BYTES // 2**20}MiB")
+    return Memory(options.memory, "--memory")
 
 
 # ---------------------------------------------------------------------- members

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,12 +13,14 @@ from quorate.clerk.addresses import is_loopback
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.parameters import Directory, Size, WholeNumber
 from quorate.cli.up_watch import watch
+from quorate.node.memory_plan import LEAST_MEMORY_BYTES
 from quorate.replica.settings import NEVER
 from quorate.runtime.background_output import write_output_in_background
 from quorate.runtime.cluster_file import ClusterFile, LocalClusterError, data_dir_of, locked
 from quorate.runtime.local_cluster import HTTP_PORT_DISTANCE, LocalCluster
 from quorate.runtime.local_members import LocalNode, LocalNodes, find_nodes
 from quorate.runtime.local_ports import becomes_free
+from quorate.runtime.memory import find_memory
 from quorate.runtime.process_setup import handle_signals
 from quorate.runtime.stores.location import open_store
 
@@ -57,6 +60,12 @@ _RELEASE_TIMEOUT_S = 3.0
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
 @click.option(
+    "--maxmemory",
+    metavar="SIZE",
+    type=Size(),
+    help="As in `quorate serve`, for every node.",
+)
+@click.option(
     "--archive",
     metavar="FOLDER|s3://BUCKET/PREFIX",
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
@@ -72,6 +81,7 @@ def up(
     base_port: int | None,
     nodes: int | None,
     max_raft_state: int | None,
+    maxmemory: int | None,
     archive: str | None,
     preview_level: bool,
 ) -> None:
@@ -82,6 +92,8 @@ def up(
     """
     write_output_in_background()
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
+    if maxmemory is not None:
+        serve_options.append(f"--maxmemory={maxmemory}")
     if archive is not None:
         try:
             open_store(archive)
@@ -93,6 +105,7 @@ def up(
     try:
         with contextlib.ExitStack() as lock:
             file, found = _open(directory, base_port, nodes, lock)
+            serve_options += _memory_options(len(found.members))
             cluster = LocalCluster(
                 directory, file, nodes=found.members, serve_options=serve_options
             )
@@ -100,6 +113,14 @@ def up(
             asyncio.run(_run(cluster, found))
     except LocalClusterError as error:
         raise CommandFailure(str(error)) from error
+
+
+def _memory_options(nodes: int) -> list[str]:
+    """Divides the memory among the nodes, which cannot know that they are in one cgroup."""
+    if "QUORATE_MEMORY" in os.environ:
+        return []
+    share = find_memory(nodes_on_machine=nodes, nodes_in_cgroup=nodes).size
+    return [f"--memory={max(LEAST_MEMORY_BYTES, share)}"]
 
 
 def _open(

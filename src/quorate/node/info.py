@@ -39,6 +39,7 @@ def describe(
             "used_memory_human": f"{memory / 2**20:.2f}M",
             "used_memory_rss": memory,
             "used_memory_dataset": view.data_bytes,
+            "total_system_memory": status.memory_bytes,
             "maxmemory": view.max_memory,
             "maxmemory_policy": "noeviction",
         },

@@ -4,7 +4,12 @@ import msgspec
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
-from quorate.replica.settings import SessionLimits, SnapshotSettings
+from quorate.replica.settings import (
+    LARGE_REPLICA_LIMITS,
+    ReplicaLimits,
+    SessionLimits,
+    SnapshotSettings,
+)
 from quorate.wire.announcement import LEVELS, Levels
 
 
@@ -16,6 +21,9 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         sessions: limits of the session table; the same on all servers of a cluster.
         snapshots: when and how fast this server takes snapshots.
         limits: for clients of this server.
+        replica: what it keeps until that is committed, if it knows level 2.
+        max_memory: the limit on the data that it proposes as the leader; None to derive one from
+            the memory of the voters. See `node.default_limit`.
         levels: that this server knows; see `wire.announcement`.
         admin_password: the first password of the user `default`; see `node.known_users`.
         resets_admin: whether that user gets this password and all permissions again.
@@ -25,6 +33,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     sessions: SessionLimits = SessionLimits()
     snapshots: SnapshotSettings = SnapshotSettings()
     limits: NodeLimits = NodeLimits()
+    replica: ReplicaLimits = LARGE_REPLICA_LIMITS
+    max_memory: int | None = None
     levels: Levels = LEVELS
     admin_password: bytes | None = None
     resets_admin: bool = False

@@ -43,7 +43,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         is_in_touch: whether that is less than the leader's election timeout, and its link was not
             lost since; None if `match_index` is.
         answer_ms: how long one of its last answers took; None also from an earlier release.
-        latest_level: the latest level that it knows; None if it was not heard yet.
+        latest_level: the latest level that it offers; None if it was not heard yet.
     """
 
     id: int
@@ -153,13 +153,19 @@ class NodeStatus(msgspec.Struct, frozen=True):
         peer_sockets: where it listens for other nodes.
         election_timeout_ms: its `--election-timeout-ms`; 0 if an earlier release has answered.
         level: of the cluster, as far as it has applied the log.
-        latest_level: the latest one that it knows.
+        latest_level: the latest one that it offers; a draft only with `--preview-level`, or if it
+            is in force.
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
         archive: None without `--archive`.
         refusals: the limits at which it has refused commands lately.
         durable_index: up to which index its disk holds the log; None from an earlier release.
+        draft_level: the level that it knows only as a draft; 0 if there is none.
+        draft: the number of that draft.
+        memory_bytes: what its process may use; 0 if that is not known.
+        data_bytes: the computed memory of its data.
+        max_memory: the cluster's limit on that; 0 for none.
     """
 
     id: int
@@ -203,6 +209,11 @@ class NodeStatus(msgspec.Struct, frozen=True):
     archive: ArchiveStatus | None = None
     durable_index: int | None = None
     refusals: tuple[RefusalStatus, ...] = ()
+    draft_level: int = 0
+    draft: int = 0
+    memory_bytes: int = 0
+    data_bytes: int = 0
+    max_memory: int = 0
 
 
 class Statistics(msgspec.Struct):
@@ -258,6 +269,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     build: str = "interpreted"
     started_ms: int = 0
+    memory_bytes: int = 0
     measure_memory: Callable[[], int] = _no_bytes
     measure_free_space: Callable[[], int | None] = _unknown
     measure_processor_s: Callable[[], float | None] = _unknown

@@ -10,6 +10,7 @@ from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
 from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import expiry_warnings
+from quorate.runtime.memory_warnings import memory_warning
 from quorate.runtime.own_addresses import unreachable_reason
 
 ARCHIVE_LAG_WARNING_MS = 60_000
@@ -62,6 +63,7 @@ def explanation(
     lines += _unreachable_from_here(newest, troubles, running)
     lines += [*expiry_warnings(members), *_archive_warnings(members)]
     lines += [f"node {s.id} {describe_refusals(each)}" for s in members for each in s.refusals]
+    lines += filter(None, map(memory_warning, members))
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, True

@@ -1,10 +1,31 @@
-"""How much memory this process has."""
+"""How much memory this process has, and how much it may use."""
 
 import os
 import resource
-from pathlib import Path
+from collections.abc import Iterator
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 
 _STATM = Path("/proc/self/statm")
+_ROOT = Path("/")
+_MOST_FOR_SYSTEM_BYTES = 1024 * 1024 * 1024
+_LIBRARIES_BYTES = 32 * 1024 * 1024
+"""Address space that holds code, and no data."""
+
+
+class Memory(NamedTuple):
+    """What a process may use.
+
+    Attributes:
+        size: in bytes.
+        source: what sets that limit, for the log.
+    """
+
+    size: int
+    source: str
+
+
+UNKNOWN_MEMORY = Memory(0, "")
 
 
 def resident_bytes() -> int:
@@ -13,3 +34,60 @@ def resident_bytes() -> int:
         return int(_STATM.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def find_memory(*, nodes_on_machine: int = 1, nodes_in_cgroup: int = 1) -> Memory:
+    """Returns the lowest limit on a node's memory. Nodes that share one get equal parts of it."""
+    machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    machine -= min(machine // 4, _MOST_FOR_SYSTEM_BYTES)
+    found = [Memory(machine // nodes_on_machine, "its share of the machine")]
+    if (cgroup := cgroup_limit()) is not None:
+        found.append(Memory(cgroup // nodes_in_cgroup, "the limit of its cgroup"))
+    for kind, unusable, source in (
+        (resource.RLIMIT_DATA, 0, "`ulimit -d`"),
+        (resource.RLIMIT_AS, _LIBRARIES_BYTES, "`ulimit -v`"),
+    ):
+        soft, _ = resource.getrlimit(kind)
+        if soft != resource.RLIM_INFINITY:
+            found.append(Memory(soft - unusable, source))
+    return min(found)
+
+
+def cgroup_limit(root: Path = _ROOT) -> int | None:
+    """Returns the lowest limit of this process's cgroups and their ancestors; None for none.
+
+    Args:
+        root: the directory that holds `proc` and `sys`.
+    """
+    texts = (_read(path).strip() for path in _limit_files(root))
+    return min((int(text) for text in texts if text.isdecimal()), default=None)
+
+
+def _limit_files(root: Path) -> Iterator[Path]:
+    groups: dict[str, PurePosixPath] = {}  # by controller, which is empty for cgroup v2
+    for line in _read(root / "proc/self/cgroup").splitlines():
+        controllers, _, path = line.partition(":")[2].partition(":")
+        groups.update(dict.fromkeys(controllers.split(","), PurePosixPath(path)))
+    for line in _read(root / "proc/self/mountinfo").splitlines():
+        mount, _, system = line.partition(" - ")
+        match system.split():
+            case ["cgroup2", *_] if "" in groups:
+                # Above `memory.high` the kernel slows a process down until it is of no use.
+                group, names = groups[""], ["memory.max", "memory.high"]
+            case ["cgroup", *_, options] if "memory" in options.split(",") and "memory" in groups:
+                group, names = groups["memory"], ["memory.limit_in_bytes"]
+            case _:
+                continue
+        # A container may have only its own part of the hierarchy mounted.
+        top, mount_point = mount.split()[3:5]
+        below = group.relative_to(top) if group.is_relative_to(top) else PurePosixPath()
+        for folder in (below, *below.parents):
+            yield from (root / mount_point.lstrip("/") / folder / name for name in names)
+
+
+def _read(path: Path) -> str:
+    """Returns the text of a file; empty if this system has none."""
+    try:
+        return path.read_text(errors="surrogateescape")
+    except OSError:
+        return ""

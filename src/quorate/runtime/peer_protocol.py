@@ -7,6 +7,7 @@ import ssl
 import sys
 from typing import Protocol, cast
 
+from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us
@@ -22,7 +23,7 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 HANDSHAKE_TIMEOUT_S = 5.0
 """A connection is aborted if it takes longer to be made, or until the other side's hello."""
 MAX_UNSENT_BYTES = 2 * LARGEST_REQUEST_BYTES
-"""Messages are dropped while a link has more than this to send.
+"""Messages are dropped while a link has more than this to send; less with little memory.
 
 Heartbeats have to pass while the largest entry waits.
 """
@@ -89,6 +90,9 @@ class PeerProtocol(asyncio.Protocol):
         self._tls = tls
         self._peer_log = peer_log
         self._connection = PeerConnection(mine)
+        self._max_unsent_bytes = MAX_UNSENT_BYTES
+        if mine.memory_bytes:
+            self._max_unsent_bytes = min(MAX_UNSENT_BYTES, MemoryPlan(mine.memory_bytes).peer_bytes)
         self._transport: asyncio.Transport | None = None
         self._address = ("", 0)
         self._is_unwanted = False
@@ -248,7 +252,7 @@ class PeerProtocol(asyncio.Protocol):
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
         unsent = self._transport.get_write_buffer_size() + self._connection.waiting_bytes
-        if unsent < MAX_UNSENT_BYTES:
+        if unsent < self._max_unsent_bytes:
             self._write(self._connection.send(messages, monotonic_us()))
             self._note_carrying()
 

@@ -9,6 +9,7 @@ import gc
 import logging
 import resource
 import signal
+import threading
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -39,12 +40,13 @@ MAX_HTTP_CONNECTIONS = 64
 FILES_PER_HTTP_CONNECTION = 3
 """Its socket, that of a pending handshake, and one to a node that is added."""
 
-_ALLOCATOR_OPTIONS = {
-    -1: 256 * 1024 * 1024,  # M_TRIM_THRESHOLD: how much free memory at the end is kept
-    -3: 1024 * 1024 * 1024,  # M_MMAP_THRESHOLD: only longer blocks are returned at once
-    -8: 1,  # M_ARENA_MAX: all threads use the same memory
-}
-"""Options of glibc's `mallopt`, by number."""
+# Options of glibc's `mallopt`.
+_M_TRIM_THRESHOLD = -1  # how much free memory at the end of the heap is kept
+_M_MMAP_THRESHOLD = -3  # only longer blocks are returned to the kernel at once
+_M_ARENA_MAX = -8
+
+_THREAD_STACK_BYTES = 1024 * 1024
+_LEAST_BYTES_FOR_REUSE = 2 * 1024 * 1024 * 1024
 
 _AGED_AFTER_BYTES = 4 * 1024 * 1024
 _AGING_PERIOD_S = 0.2
@@ -149,16 +151,34 @@ def _age_new_data(before: int) -> None:
     asyncio.get_running_loop().call_later(_AGING_PERIOD_S, _age_new_data, min(before, present))
 
 
-def reuse_memory_of_large_values() -> None:
-    """Has the C library keep the memory of large values that were freed, up to a limit.
+def make_threads_small() -> None:
+    """Has new threads reserve little memory, for `ulimit` counts what is reserved and unused too.
+
+    By default each has a stack of 8 MiB, and 64 MiB of addresses for a heap of its own.
+    """
+    threading.stack_size(_THREAD_STACK_BYTES)
+    _set_allocator(_M_ARENA_MAX, 1)
+
+
+def reuse_memory_of_large_values(memory_bytes: int) -> None:
+    """Has the C library keep the memory of large values that were freed, if there is enough.
 
     Returned to the kernel, it would come back as thousands of new pages: that takes five times as
-    long as copying a value, and blocks the event loop.
+    long as copying a value, and blocks the event loop. But holes in the heap are of no use for
+    small objects, nor for larger ones.
+
+    Args:
+        memory_bytes: what the process may use; 0 if that is not known.
     """
+    is_scarce = 0 < memory_bytes < _LEAST_BYTES_FOR_REUSE
+    _set_allocator(_M_TRIM_THRESHOLD, memory_bytes // 64 if is_scarce else 256 * 1024 * 1024)
+    _set_allocator(_M_MMAP_THRESHOLD, memory_bytes // 512 if is_scarce else 1024 * 1024 * 1024)
+
+
+def _set_allocator(option: int, value: int) -> None:
     change = getattr(ctypes.CDLL(None), "mallopt", None)
     if change is not None:  # only glibc has it
-        for option, value in _ALLOCATOR_OPTIONS.items():
-            change(option, value)
+        change(option, value)
 
 
 def fatal_error(context: Mapping[str, object]) -> BaseException | None:

@@ -18,6 +18,7 @@ import uvloop
 
 from quorate.codec import crc32c
 from quorate.compilation import BUILD, advice_on_speed
+from quorate.node.memory_plan import MemoryPlan
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo
@@ -47,7 +48,8 @@ from quorate.runtime.handshakes import Handshakes
 from quorate.runtime.listening import Listeners, listen
 from quorate.runtime.log_writer import LogWriter
 from quorate.runtime.member_inquiry import inquire_when_needed
-from quorate.runtime.memory import resident_bytes
+from quorate.runtime.memory import UNKNOWN_MEMORY, Memory, resident_bytes
+from quorate.runtime.memory_warnings import logging_memory_warnings
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.own_addresses import change_to_tell, unreachable_reason
 from quorate.runtime.peer_links import PeerLinks
@@ -71,6 +73,7 @@ from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
 from quorate.storage.store import Store
 from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
+from quorate.wire.resp_limits import MIB
 
 log = logging.getLogger("quorate")
 
@@ -100,6 +103,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         tls: None for plain text.
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
         archive: None for no archive.
+        memory: what the process may use; `settings` are within that.
     """
 
     node: NodeId
@@ -117,6 +121,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     tls: TlsSettings | None = None
     exposure: str = ""
     archive: ArchiveSettings | None = None
+    memory: Memory = UNKNOWN_MEMORY
 
     @property
     def segment_size(self) -> int:
@@ -276,6 +281,7 @@ async def _run(
         info=info,
         users=store.users,
     )
+    del durable  # or its entries would stay in memory after a snapshot has replaced them
     _log_address_advice(config, info, node.raft.configuration)
     links = PeerLinks(
         _hello(config, identity, node),
@@ -303,14 +309,15 @@ async def _run(
     links.start(driver)
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
-        reuse_memory_of_large_values()
+        reuse_memory_of_large_values(config.memory.size)
     with (
         _maintaining_tls(config, tls, node, links),
+        logging_memory_warnings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):
         async with _accepting_clients(clients, tls, driver):
             await peers.accept(links.incoming_protocol)
-            _log_start(info, identity.node)
+            _log_start(info, identity.node, config.memory)
             driver.start()
             if archiver is not None:
                 archiver.start()
@@ -398,6 +405,7 @@ def _node_info(
         version=version("quorate"),
         build=BUILD,
         started_ms=wall_clock_ms(),
+        memory_bytes=config.memory.size,
         measure_memory=resident_bytes,
         measure_free_space=partial(free_bytes, config.data_dir),
         measure_processor_s=time.process_time,
@@ -423,10 +431,11 @@ def _hello(config: ServerConfig, identity: Identity, node: Node) -> Hello:
         features=FEATURES,
         first_term=node.raft.current_term,
         first_index=node.raft.last_index,
+        memory_bytes=config.memory.size,
     )
 
 
-def _log_start(info: NodeInfo, node: NodeId) -> None:
+def _log_start(info: NodeInfo, node: NodeId, memory: Memory) -> None:
     log.info(
         "node %d of cluster %s serves clients on %s and peers on %s",
         node,
@@ -439,6 +448,13 @@ def _log_start(info: NodeInfo, node: NodeId) -> None:
         log.info("it listens on %s for clients and on %s for peers", *listening)
     if info.tls_mode != "off":
         log.info("it uses TLS, in the mode `%s`", info.tls_mode)
+    if memory.size:
+        log.info(
+            "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb",
+            memory.size // MIB,
+            memory.source,
+            MemoryPlan(memory.size).max_memory // MIB,
+        )
     for line in advice_on_speed():
         log.info(line)
 
