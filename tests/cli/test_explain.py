@@ -385,3 +385,21 @@ def test_a_node_that_listens_on_loopback():
     )
     reached = msgspec.structs.replace(hidden, peer_sockets=("192.0.2.1:1",), client_sockets=())
     assert "no other machine" not in explanation([reached])[0][-1]
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"max_memory": 22 * 2**20}, "nothing is wrong"),
+        ({"data_bytes": 0}, "nothing is wrong"),
+        ({"memory_bytes": 0}, "nothing is wrong"),
+        ({}, "160 MiB of node 1 and end it, because the cluster has no maxmemory: run `CONFIG"),
+        ({"level": 4}, "raise the cluster's level, then run `CONFIG SET maxmemory 22mb`"),
+        ({"max_memory": 2**30}, "is 1024mb: run `CONFIG SET maxmemory 22mb`, or give the node"),
+    ],
+)
+def test_a_limit_on_memory_that_does_not_protect_a_node(changes, text):
+    fields = {"memory_bytes": 160 * 2**20, "data_bytes": 1000, "level": 7, **changes}
+    lines, serves = explanation([leader(in_touch(2), in_touch(3), **fields)])
+    assert serves
+    assert text in lines[-1]

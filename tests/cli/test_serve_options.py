@@ -9,7 +9,7 @@ import pytest
 
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.serve import serve
-from quorate.cli.serve_options import ConfigError, ServeOptions, server_config
+from quorate.cli.serve_options import ConfigError, ServeOptions, fitted_server_config, server_config
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
@@ -451,3 +451,47 @@ def test_invalid_command_timeouts(seconds):
     with pytest.raises(click.BadParameter) as caught:
         options(*with_members("--command-timeout-s", seconds))
     assert "--command-timeout-s" in caught.value.format_message()
+
+
+# ---------------------------------------------------------------------- memory
+
+
+def fitted(*arguments, given=()):
+    return fitted_server_config(options(*with_members(*arguments)), given=given).settings
+
+
+def test_plenty_of_memory_lowers_no_limit_and_raises_that_of_replies():
+    usual, settings = server_config(options(*with_members())).settings, fitted("--memory=7GiB")
+    assert (settings.raft, settings.replica) == (usual.raft, usual.replica)
+    assert settings.snapshots.max_raft_state == usual.snapshots.max_raft_state
+    assert settings.snapshots.sending_factor == usual.snapshots.sending_factor
+    assert settings.limits == msgspec.structs.replace(usual.limits, max_reply_bytes=2**29)
+
+
+def test_a_gibibyte_is_enough_to_read_a_million_members_of_100_bytes():
+    assert fitted("--memory=1GiB").limits.max_reply_bytes > 150_000_000
+
+
+def test_little_memory_lowers_defaults_but_not_what_was_given():
+    small = fitted("--memory=160MiB", "--archive=/archive")
+    assert small.snapshots.max_raft_state < 8 * 2**20
+    assert small.raft.max_held_bytes < 8 * 2**20
+    assert small.limits.large_request.max_request_bytes <= 8 * 2**20
+    assert small.limits.node_output_bytes < 4 * 2**20
+    chosen = fitted("--memory=160MiB", given={"max_raft_state", "max_value_bytes"})
+    assert chosen.snapshots.max_raft_state == 64 * 2**20
+    assert chosen.limits.large_request.max_request_bytes > chosen.limits.max_large_value_bytes
+    assert chosen.limits.max_large_value_bytes == 16 * 2**20
+
+
+def test_memory_and_its_limit_from_the_file(config_file):
+    config_file.write_text('memory = "1GiB"\nmaxmemory = 0')
+    config = fitted_server_config(options(*with_members("--config", str(config_file))), given=())
+    assert (config.memory, config.settings.max_memory) == ((2**30, "--memory"), 0)
+
+
+def test_too_little_memory_is_refused():
+    with pytest.raises(ConfigError, match="at least 96MiB"):
+        fitted("--memory=512")
+    with pytest.raises(click.BadParameter, match=r"or GiB$"):
+        fitted("--memory=never")

@@ -240,6 +240,7 @@ class Server:
                 pid=self.me + 4000,
                 version="1.2.3",
                 started_ms=self.date_ms,
+                memory_bytes=self._cluster.memories.get(self.me, 0),
             ),
             raft_state_bytes=self.disk.size,
             users=self.disk.store.users,
@@ -265,6 +266,7 @@ class Server:
             client_address="",
             levels=self.node.level.levels,
             date_ms=self.date_ms,
+            memory_bytes=self.node.overview.info.memory_bytes,
         )
         other.node.peer_announced(hello, other.date_ms, other.now)
 
@@ -423,6 +425,7 @@ class Cluster:
         seed: of the election timeouts.
         levels: that all nodes know.
         admin_password: with which all nodes start.
+        memories: what the nodes may use, by id; unknown by default.
     """
 
     def __init__(
@@ -436,7 +439,9 @@ class Cluster:
         seed=0,
         levels=LEVELS,
         admin_password=None,
+        memories=None,
     ):
+        self.memories = memories or {}
         self.rng = random.Random(seed)
         self.node_settings = NodeSettings(
             raft=settings or Settings(),

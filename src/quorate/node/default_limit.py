@@ -1,0 +1,120 @@
+"""Proposes the `maxmemory` of a cluster for which `CONFIG SET` has chosen none.
+
+The leader of a new cluster proposes what the smallest voter survives. That write is the first of
+the cluster: every other one needs a session, and the leader opens its own before any other.
+"""
+
+from collections.abc import Callable
+
+from quorate.kv.requests import ProposeMaxMemory, encode_request
+from quorate.kv.work import WORK_LEVEL
+from quorate.node.connection import Slot
+from quorate.node.gateway import Gateway
+from quorate.node.levels import has_writes
+from quorate.node.memory_plan import MemoryPlan
+from quorate.node.settings import NodeSettings
+from quorate.raft.configuration import NodeId
+from quorate.raft.server_state import ServerState
+from quorate.storage.identity import Identity
+
+
+class DefaultLimit:
+    """Decides once, when this node first leads, and repeats its write until that is answered.
+
+    Args:
+        raft: of this node.
+        gateway: carries the write.
+        identity: of the data directory.
+        settings: of this node.
+        memory_bytes: what its process may use; 0 if that is not known.
+        measure: returns the computed memory of the data, and the limit on it.
+
+    Attributes:
+        is_settled: whether `advance` has nothing to do; read-only.
+    """
+
+    def __init__(
+        self,
+        raft: ServerState,
+        gateway: Gateway,
+        identity: Identity,
+        settings: NodeSettings,
+        *,
+        memory_bytes: int,
+        measure: Callable[[], tuple[int, int]],
+    ) -> None:
+        self._raft = raft
+        self._gateway = gateway
+        self._chosen = settings.max_memory
+        self._retry_us = settings.limits.command_timeout_us
+        self._measure = measure
+        self._memories = {raft.me: memory_bytes}
+        self._founders = {member.id for member in identity.members}
+        self._index_at_start = raft.last_index
+        foundation = identity.foundation
+        self._is_restored = foundation is not None and raft.last_index == foundation.index
+        self._has_decided = not memory_bytes and self._chosen is None
+        self._computed = 0  # the limit that this node has derived from the voters, if it has
+        self._wanted: int | None = None
+        self._slot: Slot | None = None
+        self._next_at = 0
+        self.is_settled = self._has_decided
+
+    def announced(self, node: NodeId, memory_bytes: int) -> None:
+        """Notes the memory of another node. A founder that starts late may lower the limit."""
+        is_late = node in self._founders and node not in self._memories
+        if self._raft.configuration.member(node) is not None:
+            self._memories[node] = memory_bytes
+        if is_late and self._safe_limit < self._computed and self._has_room():
+            self._wanted = self._computed = self._safe_limit
+            self._slot, self._next_at, self.is_settled = None, 0, False
+
+    def advance(self, now: int, *, last_applied: int) -> None:
+        """Decides on the limit, and has the gateway submit it."""
+        if not self._has_decided:
+            if not self._raft.is_leader:
+                return
+            self._decide(last_applied)
+        slot = self._slot
+        if slot is not None and slot.reply is not None:
+            self._slot = None
+            if not slot.reply.startswith(b"-"):
+                self._wanted = None
+        if self._wanted is None:
+            self.is_settled = self._has_decided
+        elif self._slot is None and now >= self._next_at:
+            self._next_at = now + self._retry_us
+            command = encode_request(ProposeMaxMemory(self._wanted))
+            self._slot = self._gateway.write_first(command, now)
+
+    def _decide(self, last_applied: int) -> None:
+        if self._gateway.level < WORK_LEVEL:
+            self._is_restored = False  # if it gets that level, it is an upgraded cluster
+            return
+        if self._is_restored and last_applied < self._index_at_start:
+            return  # the size of its data is not known yet
+        self._has_decided = True
+        if self._chosen is not None:
+            self._wanted = self._chosen
+        elif self._is_unused() or (self._is_restored and self._may_limit_restored()):
+            self._wanted = self._computed = self._safe_limit
+
+    def _is_unused(self) -> bool:
+        raft = self._raft
+        log = map(raft.entry_at, range(1, raft.last_index + 1))
+        return raft.log_start.index == 0 and not any(map(has_writes, log))
+
+    def _may_limit_restored(self) -> bool:
+        return not self._measure()[1] and self._has_room()
+
+    def _has_room(self) -> bool:
+        """Whether the data could still grow by a quarter below the limit."""
+        return self._measure()[0] * 5 // 4 <= self._safe_limit
+
+    @property
+    def _safe_limit(self) -> int:
+        """What the smallest voter survives, of those that have told their memory."""
+        known = (self._memories.get(voter.id) for voter in self._raft.configuration.voters)
+        return MemoryPlan(
+            min(filter(None, known), default=self._memories[self._raft.me])
+        ).max_memory
