@@ -22,7 +22,7 @@ from quorate.replica.replicated_state import decode_level
 from quorate.wire.announcement import Levels, describe_rules
 
 
-def _has_writes(entry: Entry) -> bool:
+def has_writes(entry: Entry) -> bool:
     """Whether an entry holds commands. Nodes open sessions before they have any."""
     return entry.kind is EntryKind.DATA and any(
         isinstance(operation, Submission) and operation.commands
@@ -152,7 +152,7 @@ class ClusterLevel:
         if level <= self._coming:
             return
         log = map(raft.entry_at, range(raft.log_start.index + 1, raft.last_index + 1))
-        self._was_written_to = raft.log_start.index > 0 or any(map(_has_writes, log))
+        self._was_written_to = raft.log_start.index > 0 or any(map(has_writes, log))
         if not self._was_written_to:
             date_ms = self.dates.majority_date(raft.configuration, now)
             if date_ms is None:  # no key has a time to live yet
