@@ -30,7 +30,7 @@ groups:
           summary: "At least half of the nodes of {{ $labels.job }} do not answer."
           action: >-
             Start the nodes again, with their data directories. Only if those are lost for good,
-            follow docs/disaster.md.
+            follow docs/disaster.md. If they end at each start, follow docs/failing-command.md.
 
       - alert: QuorateFrequentElections
         expr: increase(quorate_raft_leader_changes_total[15m]) > 5

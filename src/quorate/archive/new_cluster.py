@@ -59,7 +59,21 @@ def write_new_cluster(
     if index < replay.index + _LEAST_JUMP:  # the date still keeps two such restores apart
         index = replay.index + _LEAST_JUMP + date_us % _LEAST_JUMP
     state.begin_new_history(index=index, term=_FIRST_TERM)
-    metadata = SnapshotMetadata(index, _FIRST_TERM, state.time_ms, Configuration(voters=(member,)))
+    write_snapshot(disk, replay, Configuration(voters=(member,)))
+    if replay.machine.users.index:  # else a node would need no login until it has read the snapshot
+        save_users(disk, replay.machine.users)
+    WriteAheadLog.create(disk)
+    save_identity(
+        disk,
+        Identity(cluster_id=cluster_id, node=member.id, data_id=member.data_id, members=(member,)),
+    )
+    return index
+
+
+def write_snapshot(disk: Disk, replay: Replay, configuration: Configuration) -> None:
+    """Writes a state as the newest snapshot of a directory, durably, and checks it."""
+    state, index = replay.state, replay.index
+    metadata = SnapshotMetadata(index, state.last_applied_term, state.time_ms, configuration)
     snapshots = Snapshots(disk, None)
     try:
         sections, is_first, is_last = filter(None, state.snapshot()), True, False
@@ -71,11 +85,3 @@ def write_new_cluster(
         snapshots.check(index)
     finally:
         snapshots.close()
-    if replay.machine.users.index:  # else a node would need no login until it has read the snapshot
-        save_users(disk, replay.machine.users)
-    WriteAheadLog.create(disk)
-    save_identity(
-        disk,
-        Identity(cluster_id=cluster_id, node=member.id, data_id=member.data_id, members=(member,)),
-    )
-    return index

@@ -39,13 +39,15 @@ class Replay:
     Attributes:
         state: with the sessions.
         machine: the data in it.
+        sessions: those in it.
         date_ms: of the last entry; None if that is not known.
     """
 
     def __init__(self) -> None:
         self.machine = KeyValueMachine()
+        self.sessions = SessionTable(SessionLimits())
         self.state: ReplicatedState[Query, Reply] = ReplicatedState(
-            self.machine, SessionTable(SessionLimits()), latest_level=LEVELS.highest
+            self.machine, self.sessions, latest_level=LEVELS.highest
         )
         self.date_ms: int | None = None
 
@@ -96,12 +98,13 @@ class Replay:
             return self.date_ms + entry.time_ms - self.state.time_ms  # archived after a restart
         return max(self.date_ms or 0, entry.time_ms + nearest_offset_ms(clock_offsets, entry.term))
 
-    def apply(self, entry: Entry, date_ms: int, location: str) -> None:
+    def apply(self, entry: Entry, date_ms: int | None, location: str) -> None:
         """Applies the next entry, which has this date and comes from `location`.
 
         Raises:
             DamageError: it belongs to another history. Nothing was changed.
             LaterReleaseError: it sets a level that this release does not know.
+            ApplyError: one of its commands has failed.
         """
         if entry.time_ms < self.state.time_ms or entry.term < self.state.last_applied_term:
             raise DamageError(f"{location} does not continue the entries before it")

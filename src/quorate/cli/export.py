@@ -38,14 +38,16 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 @click.option(
     "--from",
     "source",
-    metavar="BACKUP|ARCHIVE",
-    help="Export a file of `quorate backup`, or an archive, in place of a running cluster.",
+    metavar="BACKUP|ARCHIVE|DATA_DIR",
+    help="Export a file of `quorate backup`, an archive, or the data directory of a stopped node, "
+    "in place of a running cluster.",
 )
 @click.option(
     "--at",
     "moment",
     type=MomentType(),
-    help="The moment of an archive, as for `quorate restore`. By default the latest one.",
+    help="The moment of an archive or a data directory, as for `quorate restore`. By default the "
+    "latest one.",
 )
 @click.option(
     "--db",

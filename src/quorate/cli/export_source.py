@@ -32,7 +32,7 @@ def records_of_cluster(
 
 @contextlib.contextmanager
 def records_of_source(source: str, moment: Moment | None) -> Iterator[Iterator[Record]]:
-    """Gives the records of a backup, or of a moment in an archive."""
+    """Gives the records of a backup, or of a moment in an archive or a data directory."""
     with open_source(source) as opened:
         if isinstance(opened, BackupSource) and moment is None:
             sections = _sections(opened)  # without the whole state in memory

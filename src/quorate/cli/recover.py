@@ -1,4 +1,4 @@
-"""`quorate recover`: a new cluster from one survivor's data, when a majority is lost for ever."""
+"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot go on."""
 
 import secrets
 import sys
@@ -6,14 +6,21 @@ from pathlib import Path
 
 import click
 
+from quorate.archive.node_data import NodeData
+from quorate.archive.object_store import ArchiveError
 from quorate.cli.errors import CommandFailure
+from quorate.cli.failed_command import PAGE
+from quorate.cli.failure_search import timeout_option
 from quorate.cli.formatting import print_plain_table
 from quorate.cli.new_cluster import print_next_steps, read_new_cluster
 from quorate.cli.parameters import Directory, NodeNumber
+from quorate.cli.recover_skip import PlaceType, check_skips, recover_without
 from quorate.raft.configuration import Configuration, Member, NodeId
+from quorate.replica.failures import Place
 from quorate.runtime.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.errors import NoDataError, StorageError
+from quorate.storage.identity import load_identity
 
 _WARNING = """\
 With --force-new-cluster, this node becomes the only member of a new cluster, with all the data in
@@ -28,6 +35,15 @@ Before that:
 Afterwards:
   - Never start another node of the old cluster on its data again. Wipe the data; then the node can
     join the new cluster.
+
+Nothing was changed."""
+
+_SKIP_WARNING = f"""\
+With --force-new-cluster, --cluster-id, --client and --peer, this node becomes the only member of a
+new cluster, with every write in its log but the commands above. The old files are kept.
+Before that, stop all nodes, run this command on each, and choose the one with the greatest term in
+its last entry; among equal terms, the greatest index. Another one may lack acknowledged writes.
+{PAGE} has all steps.
 
 Nothing was changed."""
 
@@ -51,6 +67,15 @@ Nothing was changed."""
 )
 @click.option("--client", metavar="HOST:PORT", help="The node's new address for clients.")
 @click.option("--peer", metavar="HOST:PORT", help="The node's new address for other nodes.")
+@click.option(
+    "--skip",
+    "places",
+    type=PlaceType(),
+    multiple=True,
+    help="Leave out this command of the log, which stops the nodes; may be repeated. It is refused "
+    "if the command applies here without an error.",
+)
+@timeout_option
 def recover(
     *,
     force_new_cluster: bool,
@@ -59,12 +84,15 @@ def recover(
     cluster_id: str | None,
     client: str | None,
     peer: str | None,
+    places: tuple[Place, ...],
+    timeout_s: float,
 ) -> None:
     """Makes a new cluster from one survivor's data.
 
-    Only for a cluster that has lost a majority of its nodes for ever. Stop the node first. Without
-    --force-new-cluster, this command only shows what the directory contains, so that you can
-    compare the survivors, and what may be lost. If it was interrupted, run it again.
+    Only for a cluster that has lost a majority of its nodes for ever, or, with --skip, that fails
+    in a command at each start. Stop the node first. Without --force-new-cluster, this command only
+    shows what the directory contains, so that you can compare the survivors, and what may be lost.
+    If it was interrupted, run it again.
     """
     client, peer = read_new_cluster(cluster_id, client, peer)
     if force_new_cluster and (cluster_id is None or client is None or peer is None):
@@ -78,14 +106,20 @@ def recover(
             if cluster_id is not None and client is not None and peer is not None:
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))
                 if force_new_cluster:
-                    _recover(disk, cluster_id, member, data_dir)
+                    _recover(disk, cluster_id, member, places, timeout_s)
+                    print_next_steps(cluster_id, member, data_dir)
                     return
-            _show(examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member))
+            survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
+            _show(survivor)
+            if places:
+                check_skips(NodeData(disk), places, timeout_s=timeout_s)
+            warning = _WARNING.format(cluster_id=survivor.identity.cluster_id)
+            click.echo(f"\n{_SKIP_WARNING if places else warning}")
     except NoDataError as error:
         raise CommandFailure(
             f"{data_dir} holds no data of a node: give the survivor's data directory"
         ) from error
-    except StorageError as error:
+    except (ArchiveError, StorageError) as error:
         raise CommandFailure(str(error)) from error
 
 
@@ -110,20 +144,28 @@ def _show(survivor: Survivor) -> None:
         click.echo(
             f"warning: node {identity.node} is not a voter, so its data may be old: prefer a voter"
         )
-    click.echo()
-    click.echo(_WARNING.format(cluster_id=identity.cluster_id))
 
 
 def _role(configuration: Configuration, member: Member) -> str:
     return "voter" if configuration.is_voter(member.id) else "learner"
 
 
-def _recover(disk: DirectoryDisk, cluster_id: str, member: Member, data_dir: Path) -> None:
-    identity = make_new_cluster(disk, cluster_id=cluster_id, member=member)
-    foundation = identity.foundation
+def _recover(
+    disk: DirectoryDisk,
+    cluster_id: str,
+    member: Member,
+    places: tuple[Place, ...],
+    timeout_s: float,
+) -> None:
+    if places:
+        examine_survivor(disk, member.id, cluster_id=cluster_id, member=member)  # refuses early
+        recover_without(disk, places, cluster_id=cluster_id, member=member, timeout_s=timeout_s)
+    else:
+        make_new_cluster(disk, cluster_id=cluster_id, member=member)
+    foundation = load_identity(disk).foundation
     assert foundation is not None
+    but = ", but without the commands that fail" if places else ""
     click.echo(
-        f"node {identity.node} is the only member of the new cluster {cluster_id}, with all its "
-        f"data up to index {foundation.index - 1}"
+        f"node {member.id} is the only member of the new cluster {cluster_id}, with all its "
+        f"data up to index {foundation.index - 1}{but}"
     )
-    print_next_steps(cluster_id, member, data_dir)

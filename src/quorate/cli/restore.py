@@ -1,4 +1,4 @@
-"""`quorate restore`: a new cluster from a backup, or from any moment of an archive."""
+"""`quorate restore`: a new cluster from a backup, an archive, or a stopped node's data."""
 
 import contextlib
 import secrets
@@ -28,13 +28,13 @@ from quorate.storage.identity import FILE_NAME
 
 
 @click.command()
-@click.argument("source", metavar="BACKUP|ARCHIVE")
+@click.argument("source", metavar="BACKUP|ARCHIVE|DATA_DIR")
 @click.option(
     "--at",
     "moment",
     type=MomentType(),
-    help="The moment of an archive: a time such as '2026-12-25 14:03:07' (local) or "
-    "2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
+    help="The moment of an archive or a data directory: a time such as '2026-12-25 14:03:07' "
+    "(local) or 2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
 )
 @click.option("--data-dir", type=Directory(), required=True, help="An empty or new directory.")
 @click.option(
@@ -58,12 +58,12 @@ def restore(
     client: str,
     peer: str,
 ) -> None:
-    """Makes a new cluster from a backup or an archive.
+    """Makes a new cluster from a backup, an archive or a data directory.
 
     BACKUP is a file of `quorate backup`; ARCHIVE is the folder or the s3:// address of `quorate
-    serve --archive`. The command writes the data directory of the new cluster's first node, with
-    the keys, scripts and users of that moment, and without sessions. Other nodes then join it.
-    Neither the source nor the old cluster is changed.
+    serve --archive`; DATA_DIR is that of a stopped node. The command writes the data directory of
+    the new cluster's first node, with the keys, scripts and users of that moment, and without
+    sessions. Other nodes then join it. Neither the source nor the old cluster is changed.
     """
     client_address, peer_address = read_new_cluster(cluster_id, client, peer)
     assert client_address is not None
@@ -77,6 +77,8 @@ def restore(
                 "lets no node of the old one in, and has an archive of its own",
                 ExitStatus.USAGE,
             )
+        if data_dir.exists() and Path(source).exists() and data_dir.samefile(source):
+            raise click.UsageError("--data-dir is the source itself: give an empty directory")
         with DirectoryDisk(data_dir, create=True) as disk:
             check_is_unused(disk)
             replay = replay_source(opened, moment)

@@ -1,4 +1,4 @@
-"""What commands read the past from: a backup file, or an archive and a moment in it."""
+"""What commands read the past from: a backup file, an archive, or a stopped node's data."""
 
 import contextlib
 import re
@@ -14,17 +14,22 @@ from quorate.archive.archive import find_archive
 from quorate.archive.errors import DamageError, reading
 from quorate.archive.moments import LATEST, Moment, replay_moment
 from quorate.archive.names import milliseconds_of
+from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.failed_command import PAGE, describe_failure
 from quorate.cli.progress_line import ProgressLine
+from quorate.replica.failures import ApplyError
 from quorate.runtime.background import map_ahead
+from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.local_file import open_local_file
 from quorate.runtime.stores.location import open_store
 from quorate.storage.backup_reader import read_backup
 from quorate.storage.disk import Readable
-from quorate.storage.errors import StorageError
+from quorate.storage.errors import DirectoryInUseError, StorageError
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
 
 class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
@@ -69,22 +74,44 @@ class BackupSource:
         return f"the snapshot in {self.location}"
 
 
+Source = BackupSource | ArchiveReader | NodeData
+
+
 @contextlib.contextmanager
-def open_source(source: str) -> Iterator[BackupSource | ArchiveReader]:
-    """Opens a backup or an archive. Errors of either become a `CommandFailure`."""
+def open_source(source: str) -> Iterator[Source]:
+    """Opens a backup, an archive or a data directory. Their errors become a `CommandFailure`."""
     try:
         if Path(source).is_file():
             with open_local_file(Path(source)) as file:
                 with reading(source):
                     contents = read_backup(file, source)
                 yield BackupSource(source, *contents)
+        elif (Path(source) / IDENTITY_NAME).is_file():
+            with _lock(source) as disk:
+                yield NodeData(disk)
         else:
             yield _open_archive(source)
+    except ApplyError as error:
+        raise CommandFailure(
+            f"{describe_failure(error.place, error.command, error.cause)}. `--at "
+            f"{error.place.entry - 1}` gives the data before its entry; to keep later writes too, "
+            f"follow {PAGE}"
+        ) from error
     except DamageError as error:
         advice = ". Copy it again, or take another backup" if Path(source).is_file() else ""
         raise CommandFailure(f"{error}{advice}") from error
     except (ArchiveError, StorageError) as error:
         raise CommandFailure(str(error)) from error
+
+
+def _lock(directory: str) -> DirectoryDisk:
+    try:
+        return DirectoryDisk(directory, is_read_only=True)
+    except DirectoryInUseError as error:
+        raise CommandFailure(
+            f"{directory} is in use by a running node or another command: stop that, or take a "
+            "backup with `quorate backup`"
+        ) from error
 
 
 def _open_archive(source: str) -> ArchiveReader:
@@ -110,11 +137,11 @@ def showing_progress(reader: ArchiveReader) -> Iterator[None]:
         yield
 
 
-def cluster_id_of(source: BackupSource | ArchiveReader) -> str:
-    return source.cluster_id if isinstance(source, BackupSource) else source.archive.cluster_id
+def cluster_id_of(source: Source) -> str:
+    return source.archive.cluster_id if isinstance(source, ArchiveReader) else source.cluster_id
 
 
-def replay_source(source: BackupSource | ArchiveReader, moment: Moment | None) -> Replay:
+def replay_source(source: Source, moment: Moment | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
     if isinstance(source, BackupSource):
         replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
@@ -123,6 +150,11 @@ def replay_source(source: BackupSource | ArchiveReader, moment: Moment | None) -
                 f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
                 "Any moment can be restored from an archive (`quorate serve --archive`)"
             )
+        return replay
+    if isinstance(source, NodeData):
+        replay = source.replay(moment or LATEST)
+        for text in (*source.damage, *doubts_about_log(source, replay.index)):
+            click.echo(f"quorate: warning: {text}", err=True)
         return replay
     with showing_progress(source):
         replay = replay_moment(source, moment or LATEST)
@@ -135,6 +167,18 @@ def replay_source(source: BackupSource | ArchiveReader, moment: Moment | None) -
     for text in source.damage:
         click.echo(f"quorate: warning: {text}. Other files had the same data", err=True)
     return replay
+
+
+def doubts_about_log(data: NodeData, index: int) -> list[str]:
+    """Returns a warning if the state at this index may not be one that the cluster has had."""
+    if index <= data.committed_index:
+        return []
+    text = (
+        f"the directory does not say whether the entries after index {data.committed_index} were "
+        "committed: the last ones may hold writes that were never acknowledged, and other nodes "
+        "may have later ones"
+    )
+    return [text]
 
 
 def describe_state(replay: Replay) -> list[str]:

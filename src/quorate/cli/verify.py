@@ -1,4 +1,4 @@
-"""`quorate verify`: reads a backup or an archive through, and says what it holds."""
+"""`quorate verify`: says what a backup, an archive or a data directory holds."""
 
 from collections.abc import Iterator
 from itertools import zip_longest
@@ -6,15 +6,21 @@ from itertools import zip_longest
 import click
 
 from quorate.archive.archive import Archive
-from quorate.archive.moments import Moment
+from quorate.archive.moments import LATEST, Moment
+from quorate.archive.node_data import NodeData
 from quorate.archive.reader import ArchiveReader
+from quorate.archive.replay import Replay
 from quorate.archive.verification import Findings, verify_archive
 from quorate.cli.errors import CommandFailure
+from quorate.cli.failed_command import PAGE, recover_command
+from quorate.cli.failure_search import find_failures, timeout_option
 from quorate.cli.formatting import format_bytes
 from quorate.cli.sources import (
     BackupSource,
     MomentType,
+    cluster_id_of,
     describe_state,
+    doubts_about_log,
     open_source,
     replay_source,
     showing_progress,
@@ -22,25 +28,40 @@ from quorate.cli.sources import (
 
 
 @click.command()
-@click.argument("source", metavar="BACKUP|ARCHIVE")
+@click.argument("source", metavar="BACKUP|ARCHIVE|DATA_DIR")
 @click.option(
     "--since",
     type=MomentType(),
     help="Of an archive, read only what this moment and later ones need; written as for "
     "`quorate restore --at`.",
 )
-def verify(source: str, since: Moment | None) -> None:
-    """Reads a backup or an archive through, and says what it holds.
+@click.option(
+    "--at",
+    "moment",
+    type=MomentType(),
+    help="Read only what this one moment needs; written as for `quorate restore`.",
+)
+@timeout_option
+def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: float) -> None:
+    """Reads a backup, an archive or a data directory through, and says what it holds.
 
     It executes the whole log of an archive, and compares the state with each snapshot on the way.
-    The exit status is 1 if a file is damaged, or if the archive has a gap. Nothing is changed, and
-    the nodes may go on archiving.
+    In the data directory of a stopped node, it names the commands that fail. The exit status is 1
+    if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
+    nodes may go on archiving.
     """
+    if since is not None and moment is not None:
+        raise click.UsageError("give either --since or --at")
     problem = ""
     with open_source(source) as opened:
-        if isinstance(opened, BackupSource):
-            replay = replay_source(opened, None)
-            lines = [f"backup of cluster {opened.cluster_id}: {replay.position}"]
+        if isinstance(opened, NodeData):
+            lines, problem = _verify_directory(opened, moment or LATEST, timeout_s)
+        elif isinstance(opened, BackupSource) or moment is not None:
+            replay = replay_source(opened, moment)
+            kind = "backup" if isinstance(opened, BackupSource) else "archive"
+            if isinstance(opened, ArchiveReader) and opened.damage:
+                problem = "the archive has damaged files; this moment can be restored"
+            lines = [f"{kind} of cluster {cluster_id_of(opened)}: {replay.position}"]
             lines += describe_state(replay)
         else:
             with showing_progress(opened):
@@ -50,6 +71,30 @@ def verify(source: str, since: Moment | None) -> None:
     if problem:
         raise CommandFailure(problem)
     click.echo("nothing is damaged or missing")
+
+
+def _verify_directory(data: NodeData, moment: Moment, timeout_s: float) -> tuple[list[str], str]:
+    """Returns the lines that follow those on failing commands, and what is wrong."""
+
+    def describe(replay: Replay) -> list[str]:
+        doubts = [f"warning: {text}" for text in doubts_about_log(data, replay.index)]
+        return [f"replayed up to {replay.position}", *doubts, *describe_state(replay)]
+
+    snapshot = (
+        f"a snapshot of index {data.snapshot_index}" if data.snapshot_index else "no snapshot"
+    )
+    click.echo(
+        f"data directory of node {data.identity.node} of cluster {data.cluster_id}: {snapshot}, "
+        f"and a log up to index {data.last_index}"
+    )
+    failing, lines = find_failures(data, moment, describe, timeout_s=timeout_s)
+    lines += [f"damage: {text}" for text in data.damage]
+    if not failing:
+        return lines, "a file is damaged; other files hold the same data" if data.damage else ""
+    return lines, (
+        f"the replay has left out {_count(len(failing), 'failing command')}: follow {PAGE}, and "
+        f"run `{recover_command(data.location, data.identity.node, failing)}`"
+    )
 
 
 def _report(reader: ArchiveReader, findings: Findings) -> Iterator[str]:

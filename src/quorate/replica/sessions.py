@@ -29,7 +29,7 @@ from quorate.codec.batch import (
 )
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
-from quorate.replica.failures import ApplyError, Interceptor, Place
+from quorate.replica.failures import MEMORY_RESERVE, ApplyError, Interceptor, Place
 from quorate.replica.session import FrozenSessions, Session, SessionSection
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
@@ -391,7 +391,8 @@ def _execute(
                     else interceptor(entry.place(seq - first_seq), command, apply)
                 )
             except Exception as error:
-                raise ApplyError(entry.place(seq - first_seq), command) from error
+                MEMORY_RESERVE.clear()
+                raise ApplyError(entry.place(seq - first_seq), command, error) from error
             stored[seq] = (crc32c(command), outcome)
             reply_bytes += len(outcome)
             if ordered:

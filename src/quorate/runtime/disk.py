@@ -132,6 +132,7 @@ class DirectoryDisk:
     Args:
         path: the directory.
         create: creates the directory and its parents if it does not exist.
+        is_read_only: opens files only for reading, so that they need not be writable.
 
     Raises:
         DirectoryInUseError: another process, or another part of this one, has it open.
@@ -139,7 +140,10 @@ class DirectoryDisk:
         DirectoryAccessError: it is no directory, or this user may not use it.
     """
 
-    def __init__(self, path: str | os.PathLike[str], *, create: bool = False) -> None:
+    def __init__(
+        self, path: str | os.PathLike[str], *, create: bool = False, is_read_only: bool = False
+    ) -> None:
+        self._open_flags = os.O_RDONLY if is_read_only else os.O_RDWR
         self._path = Path(path).absolute()
         try:
             if create:
@@ -190,7 +194,7 @@ class DirectoryDisk:
         return self._open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, "create")
 
     def open(self, name: str) -> DirectoryFile:
-        return self._open(name, os.O_RDWR, "open")
+        return self._open(name, self._open_flags, "open")
 
     def rename(self, old: str, new: str) -> None:
         with _translated(self.location(old), "rename"):

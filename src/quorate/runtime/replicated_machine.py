@@ -289,8 +289,8 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         _log.error("node %d has stopped: %r", self._node_id, error, exc_info=error)
         if self._driver is not None:
             self._driver.stop()
-        if isinstance(error, ApplyError) and error.__cause__ is not None:
-            error = error.__cause__  # callers catch the exceptions of their own machine
+        if isinstance(error, ApplyError):
+            error = error.original  # callers catch the exceptions of their own machine
         self._client.failure = error
         self._client.end(error)
 

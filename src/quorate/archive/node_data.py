@@ -1,0 +1,125 @@
+"""The data directory of a stopped node as a source of states: its snapshot, and the log after it.
+
+Read-only. A directory does not say how much of its log was committed, so all of it is replayed.
+"""
+
+from contextlib import closing
+
+from quorate.archive.errors import DamageError, NoSuchMomentError
+from quorate.archive.moments import LATEST, Moment
+from quorate.archive.replay import Position, Replay
+from quorate.codec.batch import Submission, decode_batch
+from quorate.raft.entry import EntryKind
+from quorate.raft.snapshot import LogStart
+from quorate.replica.failures import Interceptor, Place
+from quorate.storage.disk import Disk
+from quorate.storage.errors import CorruptionError
+from quorate.storage.identity import load_identity
+from quorate.storage.restart import examine_log, last_index
+from quorate.storage.snapshots import snapshot_name
+
+
+class NodeData:
+    """Reads the log, which it keeps in memory, and checks the snapshot.
+
+    Attributes:
+        location: of the directory.
+        identity: of the directory.
+        damage: a text on each damaged file that other files make up for.
+        snapshot_index: of the last entry in the snapshot; 0 without one.
+        last_index: of the last entry of the log.
+
+    Raises:
+        DamageError: the directory holds no whole state.
+        StorageError: it cannot be read.
+    """
+
+    def __init__(self, disk: Disk) -> None:
+        self.location = disk.location("")
+        try:
+            self.identity = load_identity(disk)
+            restart = examine_log(disk, self.identity)
+        except CorruptionError as error:  # its advice is for a node
+            raise DamageError(
+                f"{error.file} is damaged at byte {error.offset}: {error.reason}. Take another "
+                "node's data"
+            ) from error
+        if restart.state.snapshot_is_lost:
+            raise DamageError(f"{self.location} has lost its snapshot: take another node's data")
+        self.damage = restart.warnings
+        self.snapshot_index = restart.state.snapshot.index
+        self.last_index = last_index(restart.state)
+        self._disk = disk
+        self._snapshot = restart.state.snapshot
+        self._entries = restart.state.entries
+
+    @property
+    def cluster_id(self) -> str:
+        return self.identity.cluster_id
+
+    @property
+    def committed_index(self) -> int:
+        """Up to where the log is certainly committed. An only voter commits what it has stored."""
+        later = [entry for entry in self._entries if entry.index > self.snapshot_index]
+        configurations = [self._snapshot.configuration, *(entry.configuration for entry in later)]
+        voters = {voter.id for each in configurations if each is not None for voter in each.voters}
+        return self.last_index if voters == {self.identity.node} else self.snapshot_index
+
+    def command_at(self, place: Place) -> bytes | None:
+        """Returns a command of the log after the snapshot; None if there is no such command."""
+        if not self.snapshot_index < place.entry <= self.last_index:
+            return None
+        entry = self._entries[place.entry - self._entries[0].index]
+        operations = decode_batch(entry.data) if entry.kind is EntryKind.DATA else ()
+        commands = [c for each in operations if isinstance(each, Submission) for c in each.commands]
+        return commands[place.position - 1] if place.position <= len(commands) else None
+
+    def replay(self, moment: Moment = LATEST, interceptor: Interceptor | None = None) -> Replay:
+        """Returns the state at a moment.
+
+        Raises:
+            NoSuchMomentError: the moment is before the snapshot or after the log.
+            ApplyError: a command has failed.
+            ArchiveError: the snapshot cannot be read.
+        """
+        until = self.last_index if moment.index is None else moment.index
+        if not 0 < until <= self.last_index:
+            raise self._lacks(moment, f"its log ends with index {self.last_index}")
+        replay = self._begin(moment)
+        replay.sessions.interceptor = interceptor
+        for entry in self._entries:
+            if replay.index < entry.index <= until:
+                date_ms = replay.state.date_of(entry)
+                if _is_after(date_ms, moment):
+                    break
+                replay.apply(entry, date_ms, self.location)
+        if moment.date_ms is not None:
+            if replay.date_ms is None:
+                raise self._lacks(moment, "it has no entry with a date before that: give an index")
+            if replay.index == until and replay.date_ms < moment.date_ms:
+                reason = f"it ends with {replay.position}: leave out --at to take that"
+                raise self._lacks(moment, reason)
+        return replay
+
+    def _begin(self, moment: Moment) -> Replay:
+        """Returns the latest state in the directory that is not after the moment."""
+        first = Position(self.snapshot_index)
+        if self.snapshot_index == 0:
+            return Replay()
+        if moment.index is None or moment.index >= self.snapshot_index:
+            name = snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
+            with closing(self._disk.open(name)) as file:
+                replay = Replay.of_snapshot(file, self._disk.location(name))
+            if not _is_after(replay.date_ms, moment):
+                return replay
+            first = replay.position
+        if self._entries and self._entries[0].index == 1:
+            return Replay()
+        raise self._lacks(moment, f"it begins with the snapshot of {first}")
+
+    def _lacks(self, moment: Moment, reason: str) -> NoSuchMomentError:
+        return NoSuchMomentError(f"{self.location} does not have {moment}; {reason}")
+
+
+def _is_after(date_ms: int | None, moment: Moment) -> bool:
+    return date_ms is not None and moment.date_ms is not None and date_ms > moment.date_ms

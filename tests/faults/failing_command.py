@@ -1,0 +1,40 @@
+"""The `quorate` command with a `SETRANGE` that writes a key, and then fails as its value says."""
+
+import contextlib
+import os
+import resource
+import signal
+import sys
+
+from quorate.cli.main import main
+from quorate.kv.catalogue import COMMANDS
+
+PROGRAM = (sys.executable, "-P", __file__)
+HALF = b"half-applied"
+_ROOM_BYTES = 32 * 1024 * 1024
+
+
+def _take_all_memory():
+    with open("/proc/self/statm") as file:  # noqa: PTH123
+        limit = int(file.read().split()[0]) * resource.getpagesize() + _ROOM_BYTES
+    resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
+    chain = None
+    while True:
+        chain = (chain,)
+
+
+def fail(call, _key, _offset, value):
+    call.database.set(HALF, b"1")
+    if value == b"memory":
+        _take_all_memory()
+    if value == b"kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    while value == b"hang":
+        with contextlib.suppress(BaseException):
+            signal.pause()
+    raise ValueError(value)
+
+
+if __name__ == "__main__":
+    COMMANDS[b"SETRANGE"].run = fail
+    main()
