@@ -67,23 +67,58 @@ def sha_of(source: bytes) -> bytes:
     return hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
 
 
+_Entry = tuple[int, SavedScript]
+"""A script after the number of its last use, from which an undo knows the old order."""
+
+
 class _Cache:
     """Scripts by name. The one that was used longest ago comes first, and is evicted first."""
 
     def __init__(self, most: int) -> None:
-        self.scripts: OrderedDict[bytes, SavedScript] = OrderedDict()
+        self._entries: OrderedDict[bytes, _Entry] = OrderedDict()
         self._most = most
         self._size = 0
+        self._uses = 0
+        self.old_entries: dict[bytes, _Entry | None] | None = None  # None unless it records
+
+    @property
+    def scripts(self) -> list[SavedScript]:
+        return [script for _, script in self._entries.values()]
+
+    def use(self, sha: bytes) -> SavedScript | None:
+        entry = self._entries.get(sha)
+        if entry is None:
+            return None
+        self._put_last(sha, entry[1])
+        return entry[1]
 
     def add(self, sha: bytes, script: SavedScript) -> None:
-        self.scripts[sha] = script
+        self._put_last(sha, script)
         self._size += len(script.source)
-        while len(self.scripts) > self._most or self._size > MAX_SCRIPTS_BYTES:
-            self.discard(next(iter(self.scripts)))
+        while len(self._entries) > self._most or self._size > MAX_SCRIPTS_BYTES:
+            self.discard(next(iter(self._entries)))
 
     def discard(self, sha: bytes) -> None:
-        if sha in self.scripts:
-            self._size -= len(self.scripts.pop(sha).source)
+        if sha in self._entries:
+            self._record(sha)
+            self._size -= len(self._entries.pop(sha)[1].source)
+
+    def undo(self) -> None:
+        if self.old_entries:
+            merged = {**self._entries, **self.old_entries}
+            kept = [(sha, entry) for sha, entry in merged.items() if entry is not None]
+            self._entries = OrderedDict(sorted(kept, key=lambda each: each[1][0]))
+            self._size = sum(len(script.source) for script in self.scripts)
+
+    def _put_last(self, sha: bytes, script: SavedScript) -> None:
+        self._record(sha)
+        self._uses += 1
+        self._entries[sha] = self._uses, script
+        self._entries.move_to_end(sha)
+
+    def _record(self, sha: bytes) -> None:
+        if self.old_entries is not None:
+            self.old_entries.setdefault(sha, self._entries.get(sha))
 
 
 class ScriptStore:
@@ -102,6 +137,24 @@ class ScriptStore:
         self.sandbox = Sandbox()
         self.notes = ScriptNotes()
         self.flush_scripts()
+        self.end_recording()
+
+    def begin_recording(self) -> None:
+        """Records all changes for `undo`, also those of the order of eviction."""
+        self._recorded = self._caches, self.libraries, self.functions
+        for cache in self._caches:
+            cache.old_entries = {}
+
+    def undo(self) -> None:
+        """Takes back all changes since `begin_recording`."""
+        self._caches, self.libraries, self.functions = self._recorded
+        for cache in self._caches:
+            cache.undo()
+
+    def end_recording(self) -> None:
+        self._recorded = self._caches, self.libraries, self.functions
+        for cache in self._caches:
+            cache.old_entries = None
 
     def flush_scripts(self) -> None:
         self._caches = _Cache(MAX_EVALUATED_SCRIPTS), _Cache(MAX_LOADED_SCRIPTS)
@@ -109,9 +162,8 @@ class ScriptStore:
     def use(self, sha: bytes) -> SavedScript | None:
         """Returns a script, which will be evicted last; None if there is no such."""
         for cache in self._caches:
-            script = cache.scripts.get(sha)
+            script = cache.use(sha)
             if script is not None:
-                cache.scripts.move_to_end(sha)
                 return script
         return None
 
@@ -146,7 +198,7 @@ class ScriptStore:
     def saved(self) -> list[SavedScript | Library]:
         """Returns the whole state, in the order in which `restore` takes it."""
         evaluated, loaded = self._caches
-        return [*evaluated.scripts.values(), *loaded.scripts.values(), *self.libraries.values()]
+        return [*evaluated.scripts, *loaded.scripts, *self.libraries.values()]
 
     def restore(self, saved: SavedScript | Library) -> None:
         if isinstance(saved, SavedScript):
