@@ -2,6 +2,9 @@
 
 from typing import NamedTuple
 
+from quorate.node.memory_plan import MemoryPlan
+from quorate.node.settings import NodeSettings
+
 MIB = 2**20
 BLOCK_BYTES = 4096
 SNAPSHOT_BYTES_PER_S = 10e6
@@ -64,6 +67,11 @@ class Case(NamedTuple):
         return self.usual_memory + self.data
 
     @property
+    def memory_to_give(self) -> float:
+        """Also enough for a default `maxmemory` that holds the data."""
+        return max(self.memory, 48 * MIB + min(5 * self.data, 1024 * MIB + 2.5 * self.data))
+
+    @property
     def disk_space(self) -> float:
         return 3 * self.snapshot + max(self.log, 8 * self.max_raft_state) + 48 * MIB
 
@@ -93,6 +101,29 @@ TYPICAL = (
 )
 
 
+def memory_rows() -> list[str]:
+    """Returns the rows of the manual's table of the limits that follow from a node's memory."""
+    rows = []
+    for mib in (160, 256, 512, 1024, 2048, 4096, 16_384):
+        plan = MemoryPlan(mib * MIB)
+        settings = plan.fit(NodeSettings())
+        limits = settings.limits
+        sizes = (
+            plan.max_memory,
+            min(plan.log_bytes, settings.snapshots.max_raft_state),
+            min(plan.value_bytes, limits.max_large_value_bytes),
+            limits.max_reply_bytes,
+            limits.node_output_bytes,
+        )
+        cells = [
+            mib,
+            *(size // MIB for size in sizes),
+            min(plan.connections, limits.max_connections),
+        ]
+        rows.append(f"| {' | '.join(f'{cell:,}' for cell in cells)} |")
+    return rows
+
+
 def typical_rows() -> list[str]:
     """Returns the rows of the manual's table of typical sizes."""
     rows = []
@@ -101,7 +132,7 @@ def typical_rows() -> list[str]:
             f"{case.keys:,}{', expiring' * bool(case.expiring)}",
             *(f"{number:,}" for number in (case.size, case.writes, case.connections)),
             f"{case.max_raft_state // MIB}MiB",
-            *(f"{size / 1e9:.1f} GB" for size in (case.memory, case.disk_space)),
+            *(f"{size / 1e9:.1f} GB" for size in (case.memory_to_give, case.disk_space)),
             f"{case.disk_rate / 1e6:.1f} MB/s",
             f"{8 * case.leader_sends / 1e6:.1f} Mbit/s",
         ]

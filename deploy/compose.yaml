@@ -11,6 +11,8 @@ x-cluster: &cluster
 x-environment: &environment
   <<: *cluster
   QUORATE_REJOIN: "true"
+  # For each node, since all three share the machine. A new cluster then holds 195 MiB of data.
+  QUORATE_MEMORY: 1GiB
   QUORATE_TLS_DIR: /etc/quorate
   QUORATE_ADMIN_PASSWORD_FILE: /etc/quorate/admin-password
   # For an archive in S3, with the keys in a file .env in this folder:

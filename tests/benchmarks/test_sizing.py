@@ -2,9 +2,13 @@
 
 from pathlib import Path
 
-from benchmarks.sizing_formulas import typical_rows
+from benchmarks.sizing_formulas import memory_rows, typical_rows
 
 PAGE = Path(__file__).parents[2] / "docs/sizing.md"
+
+
+def test_the_limits_of_small_nodes_are_those_of_the_code():
+    assert "\n".join(memory_rows()) in PAGE.read_text()
 
 
 def test_typical_sizes_follow_from_the_formulas():

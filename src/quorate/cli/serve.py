@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from quorate.cli.config_file import use_config_file
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.failed_command import advice_of_node
 from quorate.cli.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
 from quorate.cli.parameters import NodeNumber, Seconds, Size, WholeNumber
 from quorate.cli.rejoining import run_rejoining
@@ -26,6 +27,7 @@ from quorate.cli.serve_options import (
 from quorate.kv.keyspace import LARGEST_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
+from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.environment import ServerEnvironment
@@ -349,6 +351,8 @@ def serve(
         UnknownLevelError,
     ) as error:
         raise CommandFailure(str(error)) from error
+    except ApplyError as error:
+        raise CommandFailure(advice_of_node(error, config.data_dir, config.node)) from None
 
 
 def _config_of(ctx: click.Context) -> ServerConfig:
