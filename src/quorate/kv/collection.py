@@ -8,6 +8,8 @@ never from how it is laid out in memory: that may differ after a restore.
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
+from quorate.slices import PART_ITEMS, in_parts
+
 COLLECTIONS_LEVEL: Final = 5
 """Before this level there are only hashes, with six commands."""
 
@@ -19,6 +21,7 @@ ENCODED_MEMBER_BYTES: Final = 12
 MAX_PACKED_MEMBERS: Final = 32
 MAX_PACKED_BYTES: Final = 1024
 """A collection up to both is kept as one string (`values.Packed`). They belong to level 5."""
+_USE_STEPS: Final = 8
 
 Parts = Iterator[tuple[object, int]]
 """Parts as MessagePack encodes them, each with about its size in bytes."""
@@ -26,7 +29,9 @@ Parts = Iterator[tuple[object, int]]
 
 def total_length(elements: Sequence[bytes]) -> int:
     """Returns how many bytes these elements have together."""
-    return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
+    if len(elements) <= PART_ITEMS:
+        return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
+    return sum(sum(map(len, part)) for part in in_parts(elements))
 
 
 class Collection:
@@ -38,6 +43,8 @@ class Collection:
         content_bytes: the length of all members and their values.
         counted_bytes: what its database has counted for it.
         counted_deadline_ms: the `next_deadline_ms` that its database knows; 0 for none.
+        kept_bytes: the computed memory of what has left it while it recorded, and is kept for
+            `undo`. The journal reads and resets it.
     """
 
     type_name: ClassVar[str] = ""
@@ -47,6 +54,7 @@ class Collection:
         self.content_bytes = 0
         self.counted_bytes = 0
         self.counted_deadline_ms = 0
+        self.kept_bytes = 0
 
     def __len__(self) -> int:
         raise NotImplementedError
@@ -54,7 +62,15 @@ class Collection:
     @property
     def size(self) -> int:
         """Its computed memory in bytes, which is the same on every server."""
-        return self.content_bytes + self.member_bytes * len(self)
+        return self.size_for(len(self), self.content_bytes)
+
+    def size_for(self, count: int, content_bytes: int) -> int:
+        """Returns the computed memory of this many members, with this length together."""
+        return content_bytes + self.member_bytes * count
+
+    def use_steps(self) -> int:
+        """Returns what a command pays, from level 7 on, to get it and to put it back."""
+        return _USE_STEPS + len(self) if self.is_small else _USE_STEPS
 
     @property
     def is_small(self) -> bool:

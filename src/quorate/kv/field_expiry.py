@@ -1,15 +1,20 @@
 """The commands on times to live of single fields of a hash. Each answers a number per field."""
 
+from collections.abc import Iterator
 from functools import partial
+from itertools import chain
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Call
+from quorate.kv.members import check_additions, pay_for_changes
 from quorate.kv.parsing import parse_at_least
+from quorate.kv.parts import string_parts
 from quorate.kv.replies import Reply
+from quorate.kv.sorted_value import SortedSet
 from quorate.kv.syntax import parse_integer
 
 FIELD_EXPIRY = Family("hash", "Fields that expire")
@@ -39,6 +44,16 @@ def _parse_fields(
     return words[2:]
 
 
+def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
+    """Returns the names, with pause points."""
+    return chain.from_iterable(string_parts(names))
+
+
+def _pay_for_changes(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
+    call.spend(_CHANGE_STEPS * len(names))
+    pay_for_changes(call, fields, len(names), total_length(names))
+
+
 def _deadline(call: Call, fields: Hash, field: bytes) -> int:
     """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
     deadline_ms = fields.deadline(field)
@@ -51,9 +66,9 @@ def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit
     """Returns how long after `start_ms` fields expire, rounded up."""
     fields, names = call.collection(key, Hash), _parse_fields(words)
     call.spend(_READ_STEPS * len(names))
-    deadlines = [_deadline(call, fields, name) for name in names]
     return [
-        each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms for each in deadlines
+        each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
+        for each in map(partial(_deadline, call, fields), _each(names))
     ]
 
 
@@ -93,6 +108,13 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
     return new_ms < old_ms if condition == b"LT" else condition != b"NX"
 
 
+def _check_growth(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
+    """Refuses deadlines for these fields if they would not fit."""
+    if call.keyspace.max_memory:
+        existing = [name for name in _each(names) if fields.get(name) is not None]
+        check_additions(call, fields.deadlines or SortedSet(), existing, total_length(existing))
+
+
 def _expire(
     call: Call, command: str, words: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
@@ -107,10 +129,12 @@ def _expire(
     condition = words[2].upper()
     rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]
     names = _parse_fields(rest, "Parameter `numFields` should be greater than 0")
-    call.spend(_CHANGE_STEPS * len(names))
+    _pay_for_changes(call, fields, names)
+    if deadline_ms > call.time_ms:
+        _check_growth(call, fields, names)
     results: list[int] = []
     has_changed = False
-    for name in names:
+    for name in _each(names):
         old_ms = _deadline(call, fields, name)
         if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
             results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
@@ -173,12 +197,12 @@ def hpexpireat(call: Call, *words: bytes) -> Reply:
 )
 def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
     fields, names = call.collection(key, Hash), _parse_fields(words)
-    call.spend(_CHANGE_STEPS * len(names))
-    if all(_deadline(call, fields, name) < 0 for name in names):
-        return [_deadline(call, fields, name) for name in names]
+    _pay_for_changes(call, fields, names)
+    if all(_deadline(call, fields, name) < 0 for name in _each(names)):
+        return [_deadline(call, fields, name) for name in _each(names)]
     call.database.prepare_change(key, fields)
     results: list[int] = []
-    for name in names:
+    for name in _each(names):
         old_ms = _deadline(call, fields, name)
         if old_ms > 0:
             fields.set_deadline(name, None)

@@ -6,7 +6,7 @@ object until its database frees it, so commands use the methods that take the ti
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import msgspec
 
@@ -16,6 +16,8 @@ from quorate.kv.sorted_value import SortedSet, score_of
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
+_DEADLINES_STEPS: Final = 30
+"""Its database sorts the hash anew among those with deadlines."""
 
 
 class Hash(Keyed[bytes]):
@@ -51,6 +53,9 @@ class Hash(Keyed[bytes]):
             deadlines.set(field, float(deadline_ms))
         elif deadlines is not None and deadlines.pop(field) is not None and not len(deadlines):
             self.deadlines = None
+        if deadlines is not None:
+            self.kept_bytes += deadlines.kept_bytes
+            deadlines.kept_bytes = 0
 
     def value_at(self, field: bytes, now_ms: int, /) -> bytes | None:
         deadline_ms = self.deadline(field)
@@ -79,7 +84,10 @@ class Hash(Keyed[bytes]):
     @property
     def size(self) -> int:
         of_deadlines = 0 if self.deadlines is None else self.deadlines.size
-        return self.content_bytes + self.member_bytes * len(self) + of_deadlines
+        return self.size_for(len(self), self.content_bytes) + of_deadlines
+
+    def use_steps(self) -> int:
+        return super().use_steps() + (0 if self.deadlines is None else _DEADLINES_STEPS)
 
     @property
     def can_be_packed(self) -> bool:
@@ -105,6 +113,8 @@ class Hash(Keyed[bytes]):
 
     def undo(self) -> None:
         super().undo()
+        if self.deadlines is not None and self.deadlines is not self._old_deadlines:
+            self.deadlines.release()
         self.deadlines = self._old_deadlines
         if self.deadlines is not None:
             self.deadlines.undo()

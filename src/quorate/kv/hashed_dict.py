@@ -16,13 +16,15 @@ like one dict.
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Generic, Self, TypeVar
+from typing import Final, Generic, Self, TypeVar
 from weakref import ReferenceType, ref
 from zlib import crc32
 
 from mypy_extensions import mypyc_attr
 
+from quorate.kv.parts import PART_STRING_BYTES
 from quorate.kv.ranks import Ranks, in_order
+from quorate.slices import pause_point
 
 BUCKET_KEYS = 256
 """A bucket with more keys is split."""
@@ -40,8 +42,14 @@ LAST_TAKEN = 16
 _TAKES_TO_THE_END = 64
 _MAX_DEPTH = 20
 """A bucket that shares this many bits of the hash is not split any more."""
+_LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
 
 ValueT = TypeVar("ValueT")
+
+
+def _hash_after_pause(key: bytes) -> int:
+    pause_point()
+    return crc32(key)
 
 
 class HashedDict(Generic[ValueT]):
@@ -81,6 +89,7 @@ class HashedDict(Generic[ValueT]):
         copy = type(self)()
         copy._directory = []  # noqa: SLF001 - of this class
         while (place := len(copy._directory)) < len(self._directory):  # noqa: SLF001
+            pause_point()
             _, places = self._span(place)
             copy._directory += [self._directory[place].copy()] * places  # noqa: SLF001
         copy._depths = self._depths.copy()  # noqa: SLF001
@@ -96,6 +105,11 @@ class HashedDict(Generic[ValueT]):
     def is_unused(self) -> bool:
         """Whether it is like a new one: without keys, and without buckets of earlier ones."""
         return self._length == 0 and len(self._directory) == 1
+
+    @property
+    def _hash_of(self) -> Callable[[bytes], int]:
+        """The hash for all keys of a bucket, with pause points if they are long."""
+        return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
 
     def __contains__(self, key: bytes) -> bool:
         return key in self._directory[crc32(key) >> self._shift]
@@ -170,9 +184,9 @@ class HashedDict(Generic[ValueT]):
         first, places = self._span(place)
         depth = self._depths[place] + 1
         halves: tuple[dict[bytes, ValueT], dict[bytes, ValueT]] = ({}, {})
-        shift = _HASH_BITS - depth
+        shift, hash_of = _HASH_BITS - depth, self._hash_of
         for key, value in self._directory[place].items():
-            halves[crc32(key) >> shift & 1][key] = value
+            halves[hash_of(key) >> shift & 1][key] = value
         if self._ranks is not None:
             self._ranks.split(self._leaf(place), len(halves[0]), len(halves[1]))
         self._put(halves[0], depth, first)
@@ -206,9 +220,11 @@ class HashedDict(Generic[ValueT]):
         self._deepest = self._depths.count(_HASH_BITS - self._shift)
 
     def buckets(self) -> Iterator[dict[bytes, ValueT]]:
-        """Yields the buckets; nothing may change meanwhile."""
+        """Yields the buckets, with pause points between them; nothing may change meanwhile."""
         place = 0
         while place < len(self._directory):
+            if place:
+                pause_point()
             yield self._directory[place]
             place += self._span(place)[1]
 
@@ -219,31 +235,37 @@ class HashedDict(Generic[ValueT]):
 
         Nothing may change meanwhile.
         """
+        hash_of = self._hash_of
         while start < end:
             place = start >> self._shift
             bucket = self._directory[place]
-            hashes = [(crc32(key), key) for key in bucket]
+            hashes = [(hash_of(key), key) for key in bucket]
             for key_hash, key in sorted([item for item in hashes if start <= item[0] < end]):
                 yield key_hash, key, bucket[key]
             start = sum(self._span(place)) << self._shift
+            pause_point()
 
     def ordered_keys(self) -> list[bytes]:
         """Returns all keys in the order of `items`, and faster."""
         keys: list[bytes] = []
         for bucket in self.buckets():
-            keys += in_order(bucket)
+            keys += in_order(bucket, self._hash_of)
         return keys
 
     def key_at(self, rank: int) -> bytes:
         """Returns `ordered_keys()[rank]`, in logarithmic time."""
         ranks = self._ranks
         if ranks is None:
-            leaves = {self._leaf(place): len(each) for place, each in enumerate(self._directory)}
+            leaves: dict[int, int] = {}
+            place = 0
+            for bucket in self.buckets():
+                leaves[self._leaf(place)] = len(bucket)
+                place += self._span(place)[1]
             ranks = self._ranks = Ranks(leaves)
         leaf, within = ranks.find(rank)
         places = len(self._directory)
         first = (leaf << (places.bit_length() - leaf.bit_length())) - places
-        return ranks.order(leaf, self._directory[first])[within]
+        return ranks.order(leaf, self._directory[first], self._hash_of)[within]
 
     def choose(self, below: Callable[[int], int]) -> bytes:
         """Returns a random key, each with the same probability.
@@ -299,6 +321,12 @@ class HashedDict(Generic[ValueT]):
         """Frees up to `count` keys by `take`. Returns whether there may be more."""
         self.take(count)
         return not self.is_taken
+
+    def release(self) -> None:
+        """Frees all keys now, with pause points. Not even a walk may use this object afterwards."""
+        self._ranks = None
+        for bucket in self.buckets():
+            bucket.clear()
 
     # ------------------------------------------------------------------ snapshots
 

@@ -1,24 +1,29 @@
 """The commands on hashes: values by field, in one key."""
 
+from collections.abc import Sequence
 from fractions import Fraction
 from functools import partial
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Call
 from quorate.kv.long_double import add, format_float, parse_float
 from quorate.kv.members import (
+    LOOKUP_STEPS,
     REPLY_STEPS,
     all_members,
     checked,
+    checked_length,
     lookup_steps,
     parse_random_count,
+    pay_for_changes,
     random_member,
     random_members,
 )
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import OK, Reply, Shape, Shaped
 from quorate.kv.scanning import scan_members
 from quorate.kv.syntax import MAX_INTEGER, parse_integer
@@ -28,6 +33,38 @@ _command = partial(HASHES.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 _INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
 _LONGEST_INFINITY: Final = 9
+_CHANGE_STEPS: Final = 7
+_DEADLINE_STEPS: Final = 15
+"""Both are for each field, the second one in a hash with deadlines."""
+_FLOAT_STEPS: Final = 400
+
+
+def _pay_for_fields(call: Call, fields: Hash, count: int, length: int) -> None:
+    """Pays for setting or removing this many fields, with names of this length together."""
+    steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
+    call.spend_from_level_7(steps * count)
+    pay_for_changes(call, fields, count, length)
+
+
+def _prepare_pairs(call: Call, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
+    """Pays for setting fields to values, all of this length; refuses them if they would not fit."""
+    if not call.counts_all_work:
+        return
+    count, name_bytes, growth = len(pairs) // 2, 0, 0
+    for part in string_parts(pairs):
+        name_bytes += len(part[0]) if len(part) == 2 else total_length(part[::2])
+    _pay_for_fields(call, fields, count, name_bytes)
+    if call.keyspace.has_room_for(fields.size_for(count, length)):
+        return
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field, value = part[position], part[position + 1]
+            old = fields.get(field)
+            if old is None:
+                growth += fields.size_for(1, len(field) + len(value))
+            else:
+                growth += max(0, len(value) - len(old))
+    call.check_growth(growth)
 
 
 @HASHES.command(
@@ -37,18 +74,19 @@ _LONGEST_INFINITY: Final = 9
     level=2,
 )
 def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
-    if max(map(len, pairs)) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
+    length = checked_length(call, pairs)
     fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    _prepare_pairs(call, fields, pairs, length)
     call.database.prepare_change(key, fields)
     added = 0
-    for position in range(0, len(pairs), 2):
-        field = pairs[position]
-        if fields.deadlines is not None:
-            if fields.value_at(field, now_ms) is None:
-                fields.pop(field)
-            fields.set_deadline(field, None)
-        added += fields.set(field, pairs[position + 1]) is None
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field = part[position]
+            if fields.deadlines is not None:
+                if fields.value_at(field, now_ms) is None:
+                    fields.pop(field)
+                fields.set_deadline(field, None)
+            added += fields.set(field, part[position + 1]) is None
     call.database.update(key, fields)
     return added
 
@@ -65,9 +103,16 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     level=2,
 )
 def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
-    of_key = call.collection(key, Hash)
-    values = [of_key.value_at(field, call.keyspace.clock.now_ms) for field in fields]
-    call.check_reply(sum(len(value) for value in values if value is not None))
+    of_key, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    call.spend_from_level_7((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+    values: list[bytes | None] = []
+    length = 0
+    for part in string_parts(fields):
+        for field in part:
+            value = of_key.value_at(field, now_ms)
+            values.append(value)
+            length += 0 if value is None else len(value)
+    call.check_reply(length)
     return values
 
 
@@ -94,11 +139,13 @@ def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
     fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
     if not len(fields):
         return 0
+    _pay_for_fields(call, fields, len(doomed), total_length(doomed))
     call.database.prepare_change(key, fields)
     before = len(fields)
-    for field in doomed:
-        if fields.value_at(field, now_ms) is not None:
-            fields.pop(field)
+    for part in string_parts(doomed):
+        for field in part:
+            if fields.value_at(field, now_ms) is not None:
+                fields.pop(field)
     call.database.update(key, fields)
     return before - len(fields)
 
@@ -126,8 +173,8 @@ def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
 
 def _store(call: Call, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
     """Sets a field. One that exists keeps its time to live."""
-    if max(len(field), len(value)) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
+    pair = [field, value]
+    _prepare_pairs(call, fields, pair, checked_length(call, pair))
     call.database.prepare_change(key, fields)
     if fields.deadlines is not None and fields.value_at(field, call.keyspace.clock.now_ms) is None:
         fields.pop(field)
@@ -183,6 +230,7 @@ def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction
     keys="rw",
 )
 def hincrbyfloat(call: Call, key: bytes, field: bytes, number: bytes) -> Reply:
+    call.spend_from_level_7(_FLOAT_STEPS)
     increment = _parse_finite(
         number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
     )
@@ -202,21 +250,23 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, number: bytes) -> Reply:
 # ---------------------------------------------------------------------- many fields
 
 
-def _values(call: Call, fields: Hash, names: list[bytes]) -> list[bytes]:
+def _values(call: Call, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
+    """Returns the values of fields, each behind its name if wanted. Uses up the list of names."""
     call.spend(lookup_steps(names) + REPLY_STEPS * len(names))
-    return [fields.get(name) or b"" for name in names]
-
-
-def _with_values(call: Call, fields: Hash, names: list[bytes]) -> list[bytes]:
-    pairs = names * 2
-    pairs[::2], pairs[1::2] = names, _values(call, fields, names)
-    return checked(call, pairs)
+    words: list[bytes] = []
+    for part in string_parts(names):
+        for name in part:
+            if has_names:
+                words.append(name)
+            words.append(fields.get(name) or b"")
+    release(names)
+    return checked(call, words)
 
 
 @_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
 def hgetall(call: Call, key: bytes) -> Reply:
     fields = call.collection(key, Hash)
-    return Shaped(Shape.MAP, _with_values(call, fields, all_members(call, fields)))
+    return Shaped(Shape.MAP, _values(call, fields, all_members(call, fields), has_names=True))
 
 
 @_command("HKEYS key", "readonly", "All fields of a hash.")
@@ -227,7 +277,7 @@ def hkeys(call: Call, key: bytes) -> Reply:
 @_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
 def hvals(call: Call, key: bytes) -> Reply:
     fields = call.collection(key, Hash)
-    return checked(call, _values(call, fields, all_members(call, fields)))
+    return _values(call, fields, all_members(call, fields), has_names=False)
 
 
 @_command(
@@ -241,7 +291,9 @@ def hrandfield(call: Call, key: bytes, *arguments: bytes) -> Reply:
     count, has_values = parse_random_count(arguments, b"WITHVALUES")
     fields = call.collection(key, Hash)
     names = checked(call, random_members(call, fields, count))
-    return Shaped(Shape.PAIRS, _with_values(call, fields, names)) if has_values else names
+    return (
+        Shaped(Shape.PAIRS, _values(call, fields, names, has_names=True)) if has_values else names
+    )
 
 
 @_command(

@@ -15,8 +15,12 @@ from quorate.kv.collection import (
     Parts,
 )
 from quorate.kv.hashed_dict import HashedDict
+from quorate.kv.parts import PART_STRING_BYTES
+from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128
+_ABSENT: Final = object()
+"""The old value of a member that was added."""
 
 ValueT = TypeVar("ValueT")
 
@@ -34,8 +38,8 @@ class Keyed(Collection, Generic[ValueT]):
     def __init__(self) -> None:
         super().__init__()
         self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
-        # While it records: the old values of changed members if it was hashed, else a copy.
-        self._old_values: dict[bytes, ValueT | None] | None = None
+        # While it records: the old values of changed members, and a copy if it was not hashed.
+        self._old_values: HashedDict[Any] | None = None
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
     def __len__(self) -> int:
@@ -50,14 +54,14 @@ class Keyed(Collection, Generic[ValueT]):
         members = self.members
         if isinstance(members, HashedDict):
             old = members.set(member, value)
-            if self._old_values is not None:
-                self._old_values.setdefault(member, old)
         else:
             old = members.get(member)
             members[member] = value
             if len(members) > MAX_LISTED:
                 self.members = HashedDict(members)
         self.content_bytes += _length(value) + (len(member) if old is None else -_length(old))
+        if self._old_values is not None:
+            self._record(self._old_values, member, old)
         return old
 
     def pop(self, member: bytes) -> ValueT | None:
@@ -67,8 +71,26 @@ class Keyed(Collection, Generic[ValueT]):
         if old is not None:
             self.content_bytes -= len(member) + _length(old)
             if self._old_values is not None:
-                self._old_values.setdefault(member, old)
+                self._record(self._old_values, member, old)
         return old
+
+    def _record(self, old_values: HashedDict[Any], member: bytes, old: ValueT | None) -> None:
+        if member in old_values:
+            return
+        old_values.set(member, _ABSENT if old is None else old)
+        if old is not None:
+            self.kept_bytes += self.member_bytes + len(member) + _length(old)
+
+    def pieces(self) -> Iterator[dict[bytes, ValueT]]:
+        """Yields all members with pause points, in an order that may differ between servers."""
+        members = self.members
+        return _pieces(members.buckets() if isinstance(members, HashedDict) else iter([members]))
+
+    def release(self) -> None:
+        """Frees all members now, with pause points. No database or walk may have this object."""
+        members = self.members
+        if isinstance(members, HashedDict):
+            members.release()
 
     def names(self) -> list[bytes]:
         """Returns all members, in order."""
@@ -118,22 +140,29 @@ class Keyed(Collection, Generic[ValueT]):
 
     def begin_recording(self) -> None:
         members = self.members
-        if isinstance(members, HashedDict):
-            self._old_values = {}
-        else:
+        self._old_values = HashedDict()
+        if not isinstance(members, HashedDict):
             self._old_listed = members.copy(), self.content_bytes
 
     def undo(self) -> None:
+        old_values, self._old_values = self._old_values, None
+        if old_values is None:
+            return
         if self._old_listed is not None:
+            self.release()
             self.members, self.content_bytes = self._old_listed
-        old_values, self._old_values = self._old_values or {}, None
-        for member, value in old_values.items():
-            if value is None:
-                self.pop(member)
-            else:
-                self.set(member, value)
+        else:
+            for piece in _pieces(old_values.buckets()):
+                for member, value in piece.items():
+                    if value is _ABSENT:
+                        self.pop(member)
+                    else:
+                        self.set(member, value)
+        old_values.release()
 
     def end_recording(self) -> None:
+        if self._old_values is not None:
+            self._old_values.release()
         self._old_values = None
         self._old_listed = None
 
@@ -172,6 +201,17 @@ class Keyed(Collection, Generic[ValueT]):
     def free(self, count: int) -> bool:
         members = self.members
         return isinstance(members, HashedDict) and members.free(count)
+
+
+def _pieces(buckets: Iterator[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
+    """Yields the buckets, and the members of those with long ones singly."""
+    for bucket in buckets:
+        if sum(map(len, bucket)) <= PART_STRING_BYTES:
+            yield bucket
+            continue
+        for member, value in bucket.items():
+            pause_point()
+            yield {member: value}
 
 
 def _length(value: object) -> int:

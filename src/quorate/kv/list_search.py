@@ -3,6 +3,7 @@
 They pay for each block of elements before they look at it, so they work near the end of any list.
 """
 
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -10,10 +11,12 @@ from quorate.kv.collection import total_length
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.list_value import List
-from quorate.kv.lists import check_elements, list_command, read_range
-from quorate.kv.members import REPLY_STEPS
+from quorate.kv.lists import REPLACE_STEPS, check_elements, list_command, read_range
+from quorate.kv.members import REPLY_STEPS, checked_length
 from quorate.kv.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import Reply
+from quorate.slices import PART_ITEMS, pause_point
 
 _FIRST_BLOCK: Final = 16
 _LONGEST_BLOCK: Final = 1024
@@ -39,15 +42,18 @@ def _find(
         size = min(_FIRST_BLOCK + seen, _LONGEST_BLOCK, within - seen)
         call.spend(size // _COMPARED_PER_STEP)
         block = [*islice(rest, size)]
+        parts: Iterable[Sequence[bytes]] = (block,)
         if len(wanted) >= _SHORT_BYTES:
             call.spend(min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP)
-        matches = min(block.count(wanted), count - len(positions))
-        call.spend(_MATCH_STEPS * matches)
-        offset = -1
-        for _ in range(matches):
-            offset = block.index(wanted, offset + 1)
-            positions.append(seen + offset if is_left else length - 1 - seen - offset)
-        seen += size
+            parts = string_parts(block)
+        before = len(positions)
+        for part in parts:
+            offset = -1
+            for _ in range(min(part.count(wanted), count - len(positions))):
+                offset = part.index(wanted, offset + 1)
+                positions.append(seen + offset if is_left else length - 1 - seen - offset)
+            seen += len(part)
+        call.spend(_MATCH_STEPS * (len(positions) - before))
     return positions
 
 
@@ -73,6 +79,8 @@ def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
     rank, within = 1, 0
     count: int | None = None
     for position in range(1, len(options), 2):
+        if position > PART_ITEMS:
+            pause_point()
         name, value = options[position - 1].upper(), options[position]
         if name == b"RANK":
             rank = parse_signed_count(value)
@@ -102,10 +110,12 @@ def linsert(call: Call, key: bytes, side: bytes, pivot: bytes, element: bytes) -
     elements = call.collection(key, List)
     if not len(elements):
         return 0
-    check_elements(call, [element])
+    checked_length(call, [element])
     found = _find(call, elements, pivot, is_left=True, count=1)
     if not found:
         return -1
+    check_elements(call, elements, [element])
+    call.spend_from_level_7(REPLACE_STEPS)
     call.database.prepare_change(key, elements)
     elements.replace(found[0], found[0] + 1, [element, pivot] if is_before else [pivot, element])
     call.database.update(key, elements)
@@ -123,12 +133,19 @@ def lrem(call: Call, key: bytes, count: bytes, element: bytes) -> Reply:
     found = _find(call, elements, element, is_left=signed >= 0, count=abs(signed))
     if not found:
         return 0
-    if len(found) == len(elements):
+    removed, start, stop = len(found), min(found[0], found[-1]), max(found[0], found[-1]) + 1
+    release(found)
+    if removed == len(elements):
         call.database.delete(key)
-        return len(found)
-    start, stop = min(found[0], found[-1]), max(found[0], found[-1]) + 1
+        return removed
+    call.spend_from_level_7(REPLACE_STEPS)
     span = read_range(call, elements, start, stop, _REWRITE_STEPS)
+    kept: list[bytes] = []
+    for part in string_parts(span):
+        kept += [each for each in part if each != element]
+    release(span)
     call.database.prepare_change(key, elements)
-    elements.replace(start, stop, [each for each in span if each != element])
+    elements.replace(start, stop, kept)
     call.database.update(key, elements)
-    return len(found)
+    release(kept)
+    return removed

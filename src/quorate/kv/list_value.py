@@ -12,11 +12,16 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from quorate.kv.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection, Parts, total_length
+from quorate.kv.parts import release
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 CHUNK_ELEMENTS: Final = 128
 """No chunk is longer, and none is empty."""
 _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 """Only the first and the last chunk may be shorter."""
+_PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
+_CHUNKS_PER_RECORD: Final = 16
+"""With a record for this many chunks, all chunks are recorded, and no further change."""
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
@@ -36,6 +41,7 @@ class List(Collection):
         self._chunks: deque[_Chunk] = deque()
         self._length = 0
         self._changes: list[_Change] | None = None  # while it records
+        self._is_all_recorded = False
 
     def __len__(self) -> int:
         return self._length
@@ -79,6 +85,8 @@ class List(Collection):
                 if len(found) == stop - start:
                     break
                 offset = 0
+                if len(found) > PART_ITEMS:
+                    pause_point()
         return found
 
     def _chunks_from(self, number: int) -> Iterator[_Chunk]:
@@ -94,6 +102,23 @@ class List(Collection):
         return chain.from_iterable(map(reversed, reversed(self._chunks)))
 
     # ------------------------------------------------------------------ changes
+
+    def _prepare_record(self) -> bool:
+        """Returns whether the next change needs a record. Many would outgrow the list itself."""
+        changes, chunks = self._changes, self._chunks
+        if changes is None or self._is_all_recorded:
+            return False
+        if len(changes) * _CHUNKS_PER_RECORD < len(chunks):
+            return True
+        self._record(0, [*chunks], len(chunks))
+        self._is_all_recorded = True
+        return False
+
+    def _count_removed(self, count: int, length: int) -> None:
+        self._length -= count
+        self.content_bytes -= length
+        if self._changes is not None:
+            self.kept_bytes += self.size_for(count, length)
 
     def _record(self, number: int, old: list[_Chunk], total: int) -> None:
         """Records that of `total` chunks, these are replaced; the first one has this number."""
@@ -113,7 +138,11 @@ class List(Collection):
 
     def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
         """Adds elements at one end, one after the other."""
-        if self._changes is not None:
+        if len(elements) > PART_ITEMS:
+            for part in in_parts(elements):
+                self.push(part, is_left=is_left)
+            return
+        if self._prepare_record():
             self._record_end(1, is_left=is_left)
         chunks, new = self._chunks, tuple(elements)
         done = CHUNK_ELEMENTS - len(chunks[0 if is_left else -1]) if chunks else 0
@@ -133,10 +162,9 @@ class List(Collection):
 
     def drop(self, count: int, *, is_left: bool) -> None:
         """Removes existing elements at one end."""
-        if self._changes is not None:
+        if self._prepare_record():
             self._record_end(count, is_left=is_left)
         chunks, end = self._chunks, 0 if is_left else -1
-        self._length -= count
         while count:
             dropped = chunks[end]
             if count >= len(dropped):
@@ -146,29 +174,42 @@ class List(Collection):
             else:
                 chunks[-1], dropped = dropped[:-count], dropped[-count:]
             count -= len(dropped)
-            self.content_bytes -= total_length(dropped)
+            self._count_removed(len(dropped), total_length(dropped))
+            if count:
+                pause_point()
 
     def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
         """Puts any number of elements in the place of one or more."""
-        chunks, count = self._chunks, stop - start
+        chunks, count, needs_record = self._chunks, stop - start, self._prepare_record()
         number, offset = self._locate(start)
         chunks.rotate(-number)
-        run: list[bytes] = []
         old: list[_Chunk] = []
+        run: list[bytes] = [*chunks[0][:offset]]
+        for part in in_parts(elements):
+            run += part
+        rest, length = count, 0
         # With the chunk that follows, if too few elements would remain for one of their own.
-        while len(run) < offset + count or (
-            len(run) - count + len(elements) < _SHORTEST_INNER and len(chunks) > number
-        ):
-            old.append(chunks.popleft())
-            run.extend(old[-1])
-        if self._changes is not None:
+        while rest or (len(run) < _SHORTEST_INNER and len(chunks) > number):
+            if old:
+                pause_point()
+            chunk = chunks.popleft()
+            old.append(chunk)
+            removed = chunk[offset : offset + rest]
+            run += chunk[offset + rest :]
+            rest, length, offset = rest - len(removed), length + total_length(removed), 0
+        if needs_record:
             self._record(number, old, len(chunks) + len(old))
-        self._length += len(elements) - count
-        self.content_bytes += total_length(elements) - total_length(run[offset : offset + count])
-        run[offset : offset + count] = elements
-        parts = -(-len(run) // CHUNK_ELEMENTS)
-        for part in range(parts, 0, -1):
-            chunks.appendleft(tuple(run[(part - 1) * len(run) // parts : part * len(run) // parts]))
+        else:
+            release(old, _PART_CHUNKS)
+        self._count_removed(count, length)
+        self._length += len(elements)
+        self.content_bytes += total_length(elements)
+        for left in range(-(-len(run) // CHUNK_ELEMENTS), 0, -1):
+            size = len(run) // left
+            chunks.appendleft(tuple(run[-size:]))
+            del run[-size:]
+            if left > _PART_CHUNKS:
+                pause_point()
         chunks.rotate(number)
 
     # ------------------------------------------------------------------ for its database
@@ -187,7 +228,7 @@ class List(Collection):
         return copy
 
     def begin_recording(self) -> None:
-        self._changes = []
+        self._changes, self._is_all_recorded = [], False
 
     def undo(self) -> None:
         chunks = self._chunks
@@ -195,11 +236,18 @@ class List(Collection):
             left, right, old, self._length, self.content_bytes = self._changes.pop()
             chunks.rotate(-left)
             for _ in range(len(chunks) - left - right):
+                pause_point()
                 chunks.popleft()
             chunks.extendleft(reversed(old))
             chunks.rotate(left)
+            pause_point()
+        self._is_all_recorded = False
 
     def end_recording(self) -> None:
+        while self._changes:
+            release(self._changes.pop()[2], _PART_CHUNKS)
+            if self._changes:
+                pause_point()
         self._changes = None
 
     def walk(self) -> Parts:

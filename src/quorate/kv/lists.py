@@ -9,8 +9,9 @@ from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.list_value import List
-from quorate.kv.members import REPLY_STEPS
+from quorate.kv.members import REPLY_STEPS, checked_length
 from quorate.kv.parsing import index_range, keys_to_pop, parse_count, parse_either, parse_multi_pop
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import NULL_ARRAY, OK, Reply
 from quorate.kv.syntax import parse_integer
 
@@ -20,15 +21,15 @@ list_command = partial(LISTS.command, level=COLLECTIONS_LEVEL, is_raw=True)
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1
 """Both are for each element."""
+REPLACE_STEPS: Final = 30
+"""To build a chunk of a list anew."""
 _SKIPPED_PER_STEP: Final = 256
 """Elements on the way from the nearer end to a position."""
 
 
-def check_elements(call: Call, elements: Sequence[bytes]) -> None:
-    """Refuses new elements if one is too long."""
-    for element in elements:
-        if len(element) > call.keyspace.max_value_bytes:
-            raise call.keyspace.too_long()
+def check_elements(call: Call, elements: List, new: Sequence[bytes]) -> None:
+    """Refuses new elements of a list if one is too long, or if they would not fit."""
+    call.check_growth(elements.size_for(len(new), checked_length(call, new)))
 
 
 def read_range(call: Call, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
@@ -79,7 +80,12 @@ def rpushx(call: Call, key: bytes, *new: bytes) -> Reply:
 
 
 def _push(call: Call, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool) -> int:
-    check_elements(call, new)
+    check_elements(call, elements, new)
+    call.spend_from_level_7(_COPY_STEPS * len(new))
+    return _add(call, key, elements, new, is_left=is_left)
+
+
+def _add(call: Call, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool) -> int:
     call.database.prepare_change(key, elements)
     elements.push(new, is_left=is_left)
     call.database.update(key, elements)
@@ -133,10 +139,11 @@ def _pop(call: Call, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> 
 )
 def lmpop(call: Call, *arguments: bytes) -> Reply:
     keys, is_left, count = parse_multi_pop(arguments, b"LEFT", b"RIGHT")
-    for key in keys:
-        popped = _pop_several(call, key, count, is_left=is_left, other_bytes=len(key))
-        if popped is not None:
-            return [key, popped]
+    for part in string_parts(keys):
+        for key in part:
+            popped = _pop_several(call, key, count, is_left=is_left, other_bytes=len(key))
+            if popped is not None:
+                return [key, popped]
     return NULL_ARRAY
 
 
@@ -154,7 +161,9 @@ def _pop_several(
     popped = read_range(call, elements, start, start + count, REPLY_STEPS + _DROP_STEPS)
     call.check_reply(other_bytes + total_length(popped))
     _drop(call, key, elements, count, is_left=is_left)
-    return popped if is_left else popped[::-1]
+    if not is_left:
+        popped.reverse()
+    return popped
 
 
 def _drop(call: Call, key: bytes, elements: List, count: int, *, is_left: bool) -> None:
@@ -178,8 +187,9 @@ def lmove(call: Call, source: bytes, destination: bytes, from_end: bytes, to_end
     target = origin if destination == source else call.collection(destination, List)
     element = origin.end(is_left=is_from_left)
     call.check_reply(len(element))
+    checked_length(call, [element])
     # The push comes first, so that a list of one element that rotates keeps its time to live.
-    _push(call, destination, target, [element], is_left=is_to_left)
+    _add(call, destination, target, [element], is_left=is_to_left)
     _drop(call, source, origin, 1, is_left=is_from_left)
     return element
 
@@ -220,7 +230,10 @@ def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
     position = _reach(call, elements, index)
     if position is None:
         raise CommandError("index out of range")
-    check_elements(call, [element])
+    length = checked_length(call, [element])
+    if not call.keyspace.has_room_for(length):
+        call.check_growth(length - len(elements.at(position)))
+    call.spend_from_level_7(REPLACE_STEPS)
     call.database.prepare_change(key, elements)
     elements.replace(position, position + 1, [element])
     call.database.update(key, elements)
@@ -254,7 +267,9 @@ def ltrim(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
     dropped = len(elements) - (stop - start)
     if dropped > stop - start:  # a new list is less work, and the old one is freed in steps
         kept = List()
-        kept.push(read_range(call, elements, start, stop, _COPY_STEPS), is_left=False)
+        span = read_range(call, elements, start, stop, _COPY_STEPS)
+        kept.push(span, is_left=False)
+        release(span)
         call.database.update(key, kept)
     elif dropped:
         call.spend(_DROP_STEPS * dropped)

@@ -1,17 +1,21 @@
-"""All members of a hash, a set or a sorted set, or random ones. Expired fields are left out.
+"""What the commands on hashes, sets and sorted sets share: prices, checks and choices of members.
 
-The functions pay for finding the members and for their places in a reply. The caller checks the
-size of the reply.
+Those that return members leave expired fields out. They pay for finding the members and for their
+places in a reply. The caller checks the size of the reply.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
+from quorate.kv.collection import total_length
 from quorate.kv.errors import CommandError
 from quorate.kv.hashed_dict import BUCKET_KEYS
 from quorate.kv.keyed import Keyed, ValueT
 from quorate.kv.keyspace import Call
 from quorate.kv.parsing import parse_signed_count, syntax_error
+from quorate.kv.parts import release, string_parts
 from quorate.kv.syntax import MAX_INTEGER
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 REPLY_STEPS: Final = 2
 LOOKUP_STEPS: Final = 2
@@ -20,6 +24,12 @@ HASHED_PER_STEP: Final = 256
 _ORDER_STEPS: Final = 3
 _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
+_DRAWS_PER_SORT: Final = 8
+"""A sorted bucket stays so. From level 7 on, a draw pays only this share of sorting one."""
+_CHANGED_PER_STEP: Final = 32
+"""Bytes of members that are added or removed: they are hashed several times, copied, compared."""
+_REPEATED_BYTES: Final = 16
+"""The memory of a place in a reply. The data bounds their number only if no member repeats."""
 
 
 def order_steps(value: Keyed[ValueT]) -> int:
@@ -29,7 +39,53 @@ def order_steps(value: Keyed[ValueT]) -> int:
 
 def lookup_steps(members: list[bytes]) -> int:
     """Returns the cost of finding these members in a collection."""
-    return LOOKUP_STEPS * len(members) + sum(map(len, members)) // HASHED_PER_STEP
+    return LOOKUP_STEPS * len(members) + total_length(members) // HASHED_PER_STEP
+
+
+def checked_length(call: Call, strings: Sequence[bytes]) -> int:
+    """Returns the length of new members and values together; refuses them if one is too long."""
+    length, limit = total_length(strings), call.keyspace.max_value_bytes
+    if length > limit and any(max(map(len, part)) > limit for part in in_parts(strings)):
+        raise call.keyspace.too_long()
+    return length
+
+
+def pay_for_changes(call: Call, value: Keyed[ValueT], count: int, length: int) -> None:
+    """Pays, from level 7 on, for the bytes of members that are added or removed.
+
+    Their neighbours count too, which are hashed when a bucket splits or keeps its order.
+    """
+    if call.counts_all_work:
+        if value.is_hashed:
+            length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
+        call.spend(length // _CHANGED_PER_STEP)
+
+
+def check_additions(
+    call: Call, value: Keyed[ValueT], members: Sequence[bytes], length: int
+) -> None:
+    """Refuses members with this length together if those that are new would not fit."""
+    if not call.counts_all_work or call.keyspace.has_room_for(value.size_for(len(members), length)):
+        return
+    growth = 0
+    for part in string_parts(members):
+        growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
+    call.check_growth(growth)
+
+
+def check_replacement(call: Call, key: bytes, size: int) -> None:
+    """Refuses a value of this size if it would not fit in the place of what a key holds."""
+    if call.counts_all_work:
+        call.check_growth(size - (call.database.size_of(key) or 0))
+
+
+def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
+    """Whether one of these members exists."""
+    for part in string_parts(members):
+        for member in part:
+            if value.get(member) is not None:
+                return True
+    return False
 
 
 def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
@@ -39,12 +95,17 @@ def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
     if not value.expired_at(now_ms):
         return value.names()
     call.spend(LOOKUP_STEPS * len(value))
-    return [member for member in value.names() if value.value_at(member, now_ms) is not None]
+    names = value.names()
+    alive: list[bytes] = []
+    for part in string_parts(names):
+        alive += [member for member in part if value.value_at(member, now_ms) is not None]
+    release(names)
+    return alive
 
 
 def checked(call: Call, words: list[bytes]) -> list[bytes]:
     """Returns the words, or refuses the command if they are too long for a reply."""
-    call.check_reply(sum(map(len, words)))
+    call.check_reply(total_length(words))
     return words
 
 
@@ -78,37 +139,51 @@ def random_members(call: Call, value: Keyed[ValueT], count: int) -> list[bytes]:
     if count >= length - expired:
         return all_members(call, value)
     call.spend((_DRAW_STEPS + REPLY_STEPS) * wanted)
+    if call.counts_all_work:
+        call.check_reply(_REPEATED_BYTES * (wanted - length))
     draws = wanted * length // (length - expired)  # on average, with those of expired fields
     if draws * _RANK_STEPS >= length:
-        members = all_members(call, value)
-        ranks = _RandomRanks(call, len(members), are_distinct=count > 0)
-        return [members[ranks.draw()] for _ in range(wanted)]
+        return _drawn_from(call, all_members(call, value), wanted, are_distinct=count > 0)
     # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
+    if call.counts_all_work:
+        sorting //= _DRAWS_PER_SORT
     call.spend(_RANK_STEPS * draws + sorting)
-    ranks = _RandomRanks(call, length, are_distinct=count > 0)
+    return _drawn_by_rank(call, value, wanted, are_distinct=count > 0)
+
+
+def _drawn_from(call: Call, members: list[bytes], count: int, *, are_distinct: bool) -> list[bytes]:
+    """Uses up the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
+    random = call.random()
     chosen: list[bytes] = []
-    while len(chosen) < wanted:
-        member = value.member_at(ranks.draw())
-        if not expired or value.value_at(member, now_ms) is not None:
-            chosen.append(member)
+    for drawn in range(1, count + 1):
+        place = random.below(len(members))
+        chosen.append(members[place])
+        if are_distinct:
+            members[place] = members[-1]
+            members.pop()
+        if not drawn % PART_ITEMS:
+            pause_point()
+    release(members)
     return chosen
 
 
-class _RandomRanks:
-    """Numbers below a limit. Distinct ones come from a Fisher-Yates shuffle, one step at a time."""
-
-    def __init__(self, call: Call, limit: int, *, are_distinct: bool) -> None:
-        self._random = call.random()
-        self._limit = limit
-        self._are_distinct = are_distinct
-        self._moved: dict[int, int] = {}
-
-    def draw(self) -> int:
-        place = self._random.below(self._limit)
-        if not self._are_distinct:
-            return place
-        self._limit -= 1
-        rank = self._moved.get(place, place)
-        self._moved[place] = self._moved.get(self._limit, self._limit)
-        return rank
+def _drawn_by_rank(
+    call: Call, value: Keyed[ValueT], count: int, *, are_distinct: bool
+) -> list[bytes]:
+    """As `_drawn_from`, without a list of all: `moved` has the places that the shuffle changed."""
+    random, limit, now_ms = call.random(), len(value), call.keyspace.clock.now_ms
+    has_expired = value.expired_at(now_ms) > 0
+    moved: dict[int, int] = {}
+    chosen: list[bytes] = []
+    while True:
+        place = random.below(limit)
+        member = value.member_at(moved.get(place, place))
+        if are_distinct:
+            limit -= 1
+            moved[place] = moved.get(limit, limit)
+        if not has_expired or value.value_at(member, now_ms) is not None:
+            chosen.append(member)
+            if len(chosen) == count:
+                return chosen
+        pause_point()

@@ -1,15 +1,41 @@
 """What Python does in one call, in parts with pause points between them; see `slices`."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
-from quorate.slices import in_parts, pause_point
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 ItemT = TypeVar("ItemT")
 
 _SORTED_AT_ONCE: Final = 8_192
 _SAMPLE_DISTANCE: Final = 64
+_PART_STRINGS: Final = 512
+PART_STRING_BYTES: Final = 1024 * 1024
+"""To hash or copy this many takes about a millisecond."""
+
+
+def string_parts(strings: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
+    """As `in_parts`, for strings that are hashed or copied: long ones make short parts.
+
+    Each part begins at an even position, so pairs stay together.
+    """
+    return (strings,) if len(strings) <= 2 else _string_parts(strings)
+
+
+def _string_parts(strings: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    for part in in_parts(strings, _PART_STRINGS):
+        if sum(map(len, part)) <= PART_STRING_BYTES:
+            yield part
+        else:
+            yield from in_parts(part, 2)
+
+
+def release(items: list[Any], size: int = PART_ITEMS) -> None:
+    """Frees a list that is no longer needed in parts of this size, but for the last one."""
+    while len(items) > size:
+        del items[-size:]
+        pause_point()
 
 
 def sorted_in_parts(

@@ -5,13 +5,18 @@ n has the children 2n and 2n + 1. All of this is a cache: ranks follow from the 
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Callable, Collection
 from zlib import crc32
 
+from quorate.slices import pause_point
 
-def in_order(keys: Iterable[bytes]) -> list[bytes]:
-    """Returns keys in the order of their hashes, and then of their bytes."""
-    return sorted(sorted(keys), key=crc32)
+
+def in_order(keys: Collection[bytes], hash_of: Callable[[bytes], int] = crc32) -> list[bytes]:
+    """Returns distinct keys in the order of their hashes, and then of their bytes."""
+    by_hash = dict(zip(map(hash_of, keys), keys, strict=True))
+    if len(by_hash) < len(keys):
+        return sorted(sorted(keys), key=hash_of)
+    return [*map(by_hash.__getitem__, sorted(by_hash))]
 
 
 def _position(key: bytes) -> tuple[int, bytes]:
@@ -29,6 +34,7 @@ class Ranks:
         self._orders: dict[int, list[bytes]] = {}
         self._counts = counts = leaves.copy()
         for leaf in leaves:
+            pause_point()
             node = leaf
             while node > 1 and node & 1:  # a right child completes its parent
                 counts[node >> 1] = counts[node - 1] + counts[node]
@@ -44,11 +50,13 @@ class Ranks:
                 node += 1
         return node, rank
 
-    def order(self, leaf: int, bucket: Iterable[bytes]) -> list[bytes]:
+    def order(
+        self, leaf: int, bucket: Collection[bytes], hash_of: Callable[[bytes], int]
+    ) -> list[bytes]:
         """Returns the keys of a leaf in order; read-only."""
         order = self._orders.get(leaf)
         if order is None:
-            order = self._orders[leaf] = in_order(bucket)
+            order = self._orders[leaf] = in_order(bucket, hash_of)
         return order
 
     def add(self, leaf: int, key: bytes) -> None:

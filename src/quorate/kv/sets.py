@@ -4,18 +4,23 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.definition import Family
 from quorate.kv.keyspace import Call
 from quorate.kv.members import (
     LOOKUP_STEPS,
     REPLY_STEPS,
     all_members,
+    check_additions,
     checked,
+    checked_length,
+    has_any,
+    pay_for_changes,
     random_member,
     random_members,
 )
 from quorate.kv.parsing import parse_count, parse_signed_count, syntax_error
+from quorate.kv.parts import string_parts
 from quorate.kv.replies import Reply, Shape, Shaped
 from quorate.kv.scanning import scan_members
 from quorate.kv.set_value import Set
@@ -24,16 +29,27 @@ SETS = Family("set", "Sets")
 _command = partial(SETS.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 _CHANGE_STEPS: Final = 7
+_RANKED_STEPS: Final = 4
+"""To remove a member of a set from which members are drawn, beside `_CHANGE_STEPS`."""
+
+
+def _has_all(value: Set, members: Sequence[bytes]) -> bool:
+    for part in string_parts(members):
+        for member in part:
+            if not value.get(member):
+                return False
+    return True
 
 
 def _add(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> int:
     """Adds members; returns how many are new."""
-    if all(value.get(member) for member in members):
+    if _has_all(value, members):
         return 0
     before = len(value)
     call.database.prepare_change(key, value)
-    for member in members:
-        value.add(member)
+    for part in string_parts(members):
+        for member in part:
+            value.add(member)
     call.database.update(key, value)
     return len(value) - before
 
@@ -41,12 +57,14 @@ def _add(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> int:
 def _remove(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> int:
     """Removes members; returns how many existed."""
     call.spend(_CHANGE_STEPS * len(members))
-    if not any(value.get(member) for member in members):
+    pay_for_changes(call, value, len(members), total_length(members))
+    if not has_any(value, members):
         return 0
     before = len(value)
     call.database.prepare_change(key, value)
-    for member in members:
-        value.pop(member)
+    for part in string_parts(members):
+        for member in part:
+            value.pop(member)
     call.database.update(key, value)
     return before - len(value)
 
@@ -58,9 +76,10 @@ def _remove(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> int
 )
 def sadd(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.collection(key, Set)
-    if any(len(member) > call.keyspace.max_value_bytes for member in members):
-        raise call.keyspace.too_long()
+    length = checked_length(call, members)
     call.spend(_CHANGE_STEPS * len(members))
+    pay_for_changes(call, value, len(members), length)
+    check_additions(call, value, members, length)
     return _add(call, key, value, members)
 
 
@@ -87,6 +106,8 @@ def smove(call: Call, source: bytes, destination: bytes, member: bytes) -> Reply
     if not origin.get(member):
         return 0
     if source != destination:
+        call.spend_from_level_7(_CHANGE_STEPS)
+        pay_for_changes(call, target, 1, len(member))
         _remove(call, source, origin, [member])
         _add(call, destination, target, [member])
     return 1
@@ -107,6 +128,7 @@ def spop(call: Call, key: bytes, *counts: bytes) -> Reply:
     if 0 < len(value) <= count:
         call.database.delete(key)
     else:
+        call.spend_from_level_7(_RANKED_STEPS * len(members))
         _remove(call, key, value, members)
     if counts:
         return Shaped(Shape.SET, members)
@@ -131,7 +153,10 @@ def sismember(call: Call, key: bytes, member: bytes) -> Reply:
 def smismember(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.collection(key, Set)
     call.spend((LOOKUP_STEPS + REPLY_STEPS) * len(members))
-    return [1 if value.get(member) else 0 for member in members]
+    found: list[int] = []
+    for part in string_parts(members):
+        found += [1 if value.get(member) else 0 for member in part]
+    return found
 
 
 @_command("SMEMBERS key", "readonly", "All members of a set.")

@@ -1,39 +1,44 @@
 """Unions, intersections and differences of sorted sets. Members of a plain set have the score 1.
 
-The dicts here are in the order of buckets, which may differ between servers. So results are sorted,
-and steps are counted for whole inputs.
+The members here are in the order of buckets, which may differ between servers. So results are
+sorted, and steps are counted for whole inputs.
 """
 
 import math
 from collections.abc import Iterator
 from typing import Any, Final
 
-from quorate.kv.collection import total_length
 from quorate.kv.doubles import parse_double
 from quorate.kv.errors import CommandError
-from quorate.kv.hashed_dict import HashedDict
+from quorate.kv.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.keyed import Keyed
 from quorate.kv.keyspace import Call
+from quorate.kv.members import check_replacement, order_steps
 from quorate.kv.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
+from quorate.kv.parts import string_parts
 from quorate.kv.replies import Reply
-from quorate.kv.set_value import Set
+from quorate.kv.set_inputs import KEY_STEPS, Inputs
 from quorate.kv.sorted_results import (
     BYTES_PER_STEP,
     MEMBER_STEPS,
     SCORED_STEPS,
     STORE_STEPS,
+    members_of,
     pairs_of,
     store,
 )
 from quorate.kv.sorted_sets import command
-from quorate.kv.sorted_value import SortedSet, entries_of, member_of
+from quorate.kv.sorted_value import SortedSet, entries_in
 from quorate.kv.syntax import parse_integer
-from quorate.kv.values import wrong_type
+from quorate.slices import PART_ITEMS, pause_point
 
-_KEY_STEPS: Final = 30
 _READ_STEPS: Final = 2
 _LOOKUP_STEPS: Final = 4
 _SORT_STEPS: Final = 4
+_GATHER_STEPS: Final = 3
+"""For each member that is read, to put it into the result."""
+_SORTED_PER_STEP: Final = 32
+"""Bytes of the result, which are copied, and compared many times."""
 
 _SUM: Final = 0
 _MIN: Final = 1
@@ -41,7 +46,7 @@ _MAX: Final = 2
 _AGGREGATES: Final = {b"SUM": _SUM, b"MIN": _MIN, b"MAX": _MAX}
 _WEIGHTED: Final = "[WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]"
 
-_Scores = dict[bytes, float]
+_Scores = Keyed[float]
 
 
 class _Operation:
@@ -52,21 +57,31 @@ class _Operation:
         name: of the command.
         words: the number of keys, the keys, then options.
         allowed: the names of its options.
+        destination: the key for the result; None if the result is the reply.
     """
 
-    def __init__(self, call: Call, name: str, words: tuple[bytes, ...], *allowed: bytes) -> None:
+    def __init__(
+        self,
+        call: Call,
+        name: str,
+        words: tuple[bytes, ...],
+        *allowed: bytes,
+        destination: bytes | None = None,
+    ) -> None:
         count = parse_integer(words[0])
         if count < 1:
             raise CommandError(f"at least 1 input key is needed for '{name}' command")
         if count >= len(words):
             raise syntax_error()
-        call.spend(len(words) * _KEY_STEPS)
+        call.spend(len(words) * KEY_STEPS)
         self._call = call
-        self._inputs = [_input(call, key) for key in words[1 : count + 1]]
+        self._inputs = Inputs(call, words[1 : count + 1], destination, may_be_sorted=True)
         self._weights = [1.0] * count
         self._aggregate, self._limit, self._has_scores = _SUM, 0, False
         position = count + 1
         while position < len(words):
+            if position > PART_ITEMS:
+                pause_point()
             option = words[position].upper()
             length = count if option == b"WEIGHTS" else int(option != b"WITHSCORES")
             if option not in allowed or position + length >= len(words):
@@ -78,7 +93,7 @@ class _Operation:
         if option == b"WITHSCORES":
             self._has_scores = True
         elif option == b"WEIGHTS":
-            self._weights = [_parse_weight(value) for value in values]
+            self._weights = [_parse_weight(each) for part in string_parts(values) for each in part]
         elif option == b"LIMIT":
             self._limit = parse_at_least(values[0], 0, "LIMIT can't be negative")
         elif values[0].upper() in _AGGREGATES:
@@ -86,28 +101,13 @@ class _Operation:
         else:
             raise syntax_error()
 
-    def _smallest_first(self) -> list[tuple[Keyed[Any], float]]:
-        """Returns inputs and weights in the order in which Redis adds; it decides the rounding."""
-        return sorted(zip(self._inputs, self._weights, strict=True), key=lambda pair: len(pair[0]))
-
-    def _read(self, value: Keyed[Any], weight: float = 1.0) -> _Scores:
+    def _pay_for_reading(self, value: Keyed[Any]) -> None:
         self._call.spend(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
-        members = value.members
-        buckets = members.buckets() if isinstance(members, HashedDict) else iter([members])
-        return {
-            member: _number(float(score) * weight)
-            for bucket in buckets
-            for member, score in bucket.items()
-        }
+        self._call.spend_from_level_7(len(value) * _GATHER_STEPS)
 
-    def _look_up(self, members: list[bytes], value: Keyed[Any], weight: float = 1.0) -> _Scores:
-        """Returns the weighted scores of those members that exist; they may be NaN."""
-        self._call.spend(len(members) * _LOOKUP_STEPS + total_length(members) // BYTES_PER_STEP)
-        return {
-            member: float(score) * weight
-            for member in members
-            if (score := value.get(member)) is not None
-        }
+    def _pay_for_looking_up(self, result: _Scores) -> None:
+        self._call.spend(len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP)
+        self._call.spend_from_level_7(len(result) * _GATHER_STEPS)
 
     def _combine(self, total: float, score: float) -> float:
         # The weight is applied in another loop: a compiler may fuse `a * b + c`, with one rounding.
@@ -115,42 +115,82 @@ class _Operation:
             return _number(total + score)
         return score if (score < total if self._aggregate == _MIN else score > total) else total
 
+    def _add(self, result: _Scores, number: int) -> None:
+        """Combines the result with the weighted scores of an input."""
+        value, weight, before = self._inputs.at(number), self._weights[number], len(result)
+        self._pay_for_reading(value)
+        for piece in value.pieces():
+            weighted = {member: _number(float(score) * weight) for member, score in piece.items()}
+            for member, score in weighted.items():
+                total = result.set(member, score)
+                if total is not None:
+                    result.set(member, self._combine(total, score))
+        self._inputs.count_taken(value, len(result) - before)
+
     def union(self) -> _Scores:
-        first, *others = self._smallest_first()
-        result = self._read(*first)
-        for value, weight in others:
-            for member, score in self._read(value, weight).items():
-                total = result.get(member)
-                result[member] = score if total is None else self._combine(total, score)
+        result: _Scores = Keyed()
+        for number in self._inputs.smallest_first():  # as Redis adds; it decides the rounding
+            self._add(result, number)
         return result
 
     def intersection(self) -> _Scores:
-        first, *others = self._smallest_first()
-        result = self._read(*first)
-        for value, weight in others:
-            found = self._look_up([*result], value, weight)
-            result = {
-                member: self._combine(result[member], score) for member, score in found.items()
-            }
+        numbers = self._inputs.smallest_first()
+        result: _Scores = Keyed()
+        self._add(result, numbers[0])
+        for number in numbers[1:]:
+            value, weight = self._inputs.at(number), self._weights[number]
+            self._pay_for_looking_up(result)
+            common: _Scores = Keyed()
+            for piece in result.pieces():
+                weighted = {  # they may be NaN
+                    member: float(found) * weight
+                    for member in piece
+                    if (found := value.get(member)) is not None
+                }
+                for member, score in weighted.items():
+                    common.set(member, self._combine(piece[member], score))
+            result.release()
+            result = common
         return result
 
     def difference(self) -> _Scores:
-        result = self._read(self._inputs[0])
-        for value in self._inputs[1:]:
-            is_smaller = len(value) < len(result)
-            for member in self._read(value) if is_smaller else self._look_up([*result], value):
-                result.pop(member, None)
+        result: _Scores = Keyed()
+        self._add(result, 0)
+        for number in range(1, len(self._inputs.keys)):
+            value = self._inputs.at(number)
+            if len(value) < len(result):
+                self._pay_for_reading(value)
+                for piece in value.pieces():
+                    for member in piece:
+                        result.pop(member)
+                continue
+            self._pay_for_looking_up(result)
+            left: _Scores = Keyed()
+            for piece in result.pieces():
+                for member, score in piece.items():
+                    if value.get(member) is None:
+                        left.set(member, score)
+            result.release()
+            result = left
         return result
 
     def count_common(self) -> int:
         if not self._limit:
-            return len(self.intersection())
-        first, *others = sorted(self._inputs, key=len)
-        count = 0
+            result = self.intersection()
+            count = len(result)
+            result.release()
+            return count
+        inputs, count = self._inputs, 0
+        numbers = inputs.smallest_first()
+        first, others = inputs.at(numbers[0]), numbers[1:]
+        if first.is_hashed:  # its first bucket is put in order
+            self._call.spend_from_level_7(
+                order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS)
+            )
         for member in _in_order(first):
             steps = _LOOKUP_STEPS + len(member) // BYTES_PER_STEP
-            self._call.spend(_SORT_STEPS + len(self._inputs) * steps)
-            count += all(value.get(member) is not None for value in others)
+            self._call.spend(_SORT_STEPS + len(numbers) * steps)
+            count += all(inputs.at(number).get(member) is not None for number in others)
             if count == self._limit:
                 break
         return count
@@ -158,23 +198,24 @@ class _Operation:
     def reply(self, result: _Scores) -> Reply:
         steps = SCORED_STEPS if self._has_scores else MEMBER_STEPS
         self._call.spend(len(result) * (_SORT_STEPS + steps))
-        self._call.check_reply(total_length([*result]))
-        members = [member_of(entry) for entry in entries_of(result)]
+        self._call.check_reply(result.content_bytes)
+        members = members_of(self._entries(result))
         # A score of the result may be -0, unlike that of an entry.
-        return pairs_of(members, result.__getitem__) if self._has_scores else members
+        reply = pairs_of(members, result.get) if self._has_scores else members
+        result.release()
+        return reply
 
     def store(self, destination: bytes, result: _Scores) -> int:
         self._call.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
-        return store(self._call, destination, entries_of(result))
+        size = SortedSet().size_for(len(result), result.content_bytes)
+        check_replacement(self._call, destination, size)  # before the entries take their memory
+        entries = self._entries(result)
+        result.release()
+        return store(self._call, destination, entries)
 
-
-def _input(call: Call, key: bytes) -> Keyed[Any]:
-    value = call.database.get(key)
-    if value is None:
-        return Set()
-    if not isinstance(value, (Set, SortedSet)):
-        raise wrong_type()
-    return value
+    def _entries(self, result: _Scores) -> list[bytes]:
+        self._call.spend_from_level_7(result.content_bytes // _SORTED_PER_STEP)
+        return entries_in(result)
 
 
 def _in_order(value: Keyed[Any]) -> Iterator[bytes]:
@@ -225,7 +266,9 @@ def zinter(call: Call, *words: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
-    operation = _Operation(call, "zinterstore", words, b"WEIGHTS", b"AGGREGATE")
+    operation = _Operation(
+        call, "zinterstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+    )
     return operation.store(destination, operation.intersection())
 
 
@@ -247,7 +290,9 @@ def zunion(call: Call, *words: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
-    operation = _Operation(call, "zunionstore", words, b"WEIGHTS", b"AGGREGATE")
+    operation = _Operation(
+        call, "zunionstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+    )
     return operation.store(destination, operation.union())
 
 
@@ -269,5 +314,5 @@ def zdiff(call: Call, *words: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zdiffstore(call: Call, destination: bytes, *words: bytes) -> Reply:
-    operation = _Operation(call, "zdiffstore", words)
+    operation = _Operation(call, "zdiffstore", words, destination=destination)
     return operation.store(destination, operation.difference())

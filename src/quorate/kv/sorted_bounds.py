@@ -1,17 +1,27 @@
 """The three ways to name a range of a sorted set: by ranks, by scores, and by bytes of members."""
 
+from typing import Final
+
 from quorate.kv.doubles import parse_double
 from quorate.kv.errors import CommandError
+from quorate.kv.keyspace import Call
 from quorate.kv.parsing import index_range
+from quorate.kv.sorted_results import BYTES_PER_STEP, SEARCH_STEPS
 from quorate.kv.sorted_value import SortedSet
 from quorate.kv.syntax import parse_integer
+
+_PROBE_STEPS: Final = 3
 
 
 class Bounds:
     """The two ends of a range. Making them raises a `CommandError` if an argument is wrong."""
 
-    def ranks(self, value: SortedSet) -> tuple[int, int]:
+    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
         """Returns the first rank in the range and the first behind it; equal if it is empty."""
+        call.spend_from_level_7(SEARCH_STEPS)
+        return self._ranks(value)
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
         raise NotImplementedError
 
 
@@ -22,7 +32,7 @@ class RankBounds(Bounds):
         self._first, self._last = parse_integer(first), parse_integer(last)
         self._is_reversed = is_reversed
 
-    def ranks(self, value: SortedSet) -> tuple[int, int]:
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
         length = len(value)
         start, stop = index_range(self._first, self._last, length)
         return (length - stop, length - start) if self._is_reversed else (start, stop)
@@ -35,7 +45,7 @@ class ScoreBounds(Bounds):
         self._low, self._high = _parse_score(low), _parse_score(high)
         self._excludes_low, self._excludes_high = low.startswith(b"("), high.startswith(b"(")
 
-    def ranks(self, value: SortedSet) -> tuple[int, int]:
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
         start = value.rank_after(self._low) if self._excludes_low else value.rank(self._low)
         stop = value.rank(self._high) if self._excludes_high else value.rank_after(self._high)
         return start, max(start, stop)
@@ -59,7 +69,13 @@ class MemberBounds(Bounds):
                 raise CommandError("min or max not valid string range item")
         self._low, self._high = low, high
 
-    def ranks(self, value: SortedSet) -> tuple[int, int]:
+    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
+        # Each step of a search may copy and compare as many bytes as its bound has.
+        each = _PROBE_STEPS + (len(self._low) + len(self._high)) // BYTES_PER_STEP
+        call.spend_from_level_7(each * len(value).bit_length())
+        return super().find(call, value)
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
         start = _rank_at(value, self._low, is_behind=self._low.startswith(b"("))
         stop = _rank_at(value, self._high, is_behind=self._high.startswith(b"["))
         return start, max(start, stop)

@@ -18,6 +18,7 @@ from quorate.kv.sorted_results import (
 from quorate.kv.sorted_sets import command
 from quorate.kv.sorted_value import SortedSet
 from quorate.kv.syntax import parse_integer
+from quorate.slices import PART_ITEMS, pause_point
 
 _BY_RANK: Final = b"BYRANK"
 _BY_SCORE: Final = b"BYSCORE"
@@ -46,6 +47,8 @@ class _Range:
         self._offset, self._count = 0, -1
         position = 2
         while position < len(words):
+            if position > PART_ITEMS:
+                pause_point()
             option = words[position].upper()
             if option == b"WITHSCORES" and not is_stored:
                 self._has_scores = True
@@ -80,7 +83,7 @@ class _Range:
     def entries(self, call: Call, key: bytes, steps: int) -> list[bytes]:
         """Returns the entries in ascending order, and spends `steps` for each."""
         value = call.collection(key, SortedSet)
-        start, stop = self._bounds.ranks(value)
+        start, stop = self._bounds.find(call, value)
         offset = 0 if self._by == _BY_RANK else self._offset
         count = stop - start - offset
         if self._count >= 0:
@@ -156,7 +159,7 @@ def zrevrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
 
 @command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
 def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    start, stop = ScoreBounds(low, high).ranks(call.collection(key, SortedSet))
+    start, stop = ScoreBounds(low, high).find(call, call.collection(key, SortedSet))
     return stop - start
 
 
@@ -166,5 +169,5 @@ def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     "How many members are between two strings, if all scores are equal.",
 )
 def zlexcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    start, stop = MemberBounds(low, high).ranks(call.collection(key, SortedSet))
+    start, stop = MemberBounds(low, high).find(call, call.collection(key, SortedSet))
     return stop - start

@@ -4,7 +4,9 @@ from typing import Final
 
 from quorate.kv.collection import total_length
 from quorate.kv.keyspace import Call
+from quorate.kv.members import pay_for_changes
 from quorate.kv.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import NULL_ARRAY, Reply, Shape, Shaped
 from quorate.kv.sorted_bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
 from quorate.kv.sorted_results import SCORED_STEPS, read_entries, with_scores
@@ -22,14 +24,16 @@ def _remove(call: Call, key: bytes, value: SortedSet, start: int, stop: int) -> 
         call.database.delete(key)
         return
     entries = read_entries(call, value, start, stop, _REMOVE_STEPS)
+    pay_for_changes(call, value, len(entries), total_length(entries))
     call.database.prepare_change(key, value)
     value.remove_entries(start, entries)
     call.database.update(key, value)
+    release(entries)
 
 
 def _remove_range(call: Call, key: bytes, bounds: Bounds) -> int:
     value = call.collection(key, SortedSet)
-    start, stop = bounds.ranks(value)
+    start, stop = bounds.find(call, value)
     _remove(call, key, value, start, stop)
     return stop - start
 
@@ -71,7 +75,9 @@ def _pop(call: Call, key: bytes, count: int, *, is_lowest: bool) -> list[bytes]:
     entries = read_entries(call, value, start, start + count, SCORED_STEPS)
     call.check_reply(total_length(entries))
     _remove(call, key, value, start, start + count)
-    return entries if is_lowest else entries[::-1]
+    if not is_lowest:
+        entries.reverse()
+    return entries
 
 
 def _pop_reply(call: Call, key: bytes, counts: tuple[bytes, ...], *, is_lowest: bool) -> Reply:
@@ -111,8 +117,17 @@ def zpopmax(call: Call, key: bytes, *counts: bytes) -> Reply:
 def zmpop(call: Call, *words: bytes) -> Reply:
     keys, is_lowest, count = parse_multi_pop(words, b"MIN", b"MAX")
     call.spend(len(keys) * _KEY_STEPS)
-    for key in keys:
-        if entries := _pop(call, key, count, is_lowest=is_lowest):
-            pairs: list[Reply] = [[member_of(entry), score_of(entry)] for entry in entries]
-            return [key, pairs]
+    for part in string_parts(keys):
+        for key in part:
+            if entries := _pop(call, key, count, is_lowest=is_lowest):
+                return [key, _nested_pairs(entries)]
     return NULL_ARRAY
+
+
+def _nested_pairs(entries: list[bytes]) -> list[Reply]:
+    pairs: list[Reply] = []
+    for part in string_parts(entries):
+        # Tuples, because the garbage collector soon stops looking at them.
+        pairs += [(member_of(entry), score_of(entry)) for entry in part]
+    release(entries)
+    return pairs

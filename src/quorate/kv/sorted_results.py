@@ -5,8 +5,10 @@ from typing import Final
 
 from quorate.kv.collection import total_length
 from quorate.kv.keyspace import Call
+from quorate.kv.members import check_replacement
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import Reply, Shape, Shaped
-from quorate.kv.sorted_value import SortedSet, member_of, score_of
+from quorate.kv.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
 
 BYTES_PER_STEP: Final = 128
 """Of members that are copied and hashed. This also limits the size of a stored result."""
@@ -14,6 +16,8 @@ MEMBER_STEPS: Final = 3
 SCORED_STEPS: Final = 10
 """For a member in a reply, without and with its score."""
 STORE_STEPS: Final = 9
+SEARCH_STEPS: Final = 15
+"""To find ranks in the order."""
 
 
 def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int) -> list[bytes]:
@@ -24,21 +28,35 @@ def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int
     return entries
 
 
+def members_of(entries: list[bytes]) -> list[bytes]:
+    """Turns entries into their members, in place, so that only one of both takes up memory."""
+    start = 0
+    for part in string_parts(entries):
+        stop = start + len(part)
+        entries[start:stop] = [member_of(entry) for entry in part]
+        start = stop
+    return entries
+
+
 def with_scores(entries: list[bytes]) -> list[bytes | float]:
-    """Returns each member followed by its score."""
+    """Returns each member followed by its score. Uses up the list."""
     items: list[bytes | float] = []
-    for entry in entries:
-        items.append(member_of(entry))
-        items.append(score_of(entry))
+    for part in string_parts(entries):
+        for entry in part:
+            items.append(member_of(entry))
+            items.append(score_of(entry))
+    release(entries)
     return items
 
 
-def pairs_of(members: list[bytes], score: Callable[[bytes], float]) -> Reply:
-    """Returns pairs of member and score, for members without entries at hand."""
-    items: list[bytes | float] = []
-    for member in members:
-        items.append(member)
-        items.append(score(member))
+def pairs_of(members: list[bytes], score: Callable[[bytes], float | None]) -> Reply:
+    """Returns pairs of member and score, for members without entries at hand. Uses up the list."""
+    items: list[bytes | float | None] = []
+    for part in string_parts(members):
+        for member in part:
+            items.append(member)
+            items.append(score(member))
+    release(members)
     return Shaped(Shape.PAIRS, items)
 
 
@@ -47,15 +65,21 @@ def reply_of(call: Call, entries: list[bytes], *, has_scores: bool) -> Reply:
     call.check_reply(total_length(entries))
     if has_scores:
         return Shaped(Shape.PAIRS, with_scores(entries))
-    return [member_of(entry) for entry in entries]
+    return members_of(entries)
 
 
 def store(call: Call, destination: bytes, entries: list[bytes]) -> int:
-    """Replaces a key by a sorted set, and returns its length. The caller spends `STORE_STEPS`."""
+    """Replaces a key by a sorted set, and returns its length. Uses up the list.
+
+    The caller spends `STORE_STEPS` for each entry.
+    """
+    result, count = SortedSet(), len(entries)
+    length = total_length(entries) - SCORE_BYTES * count
+    check_replacement(call, destination, result.size_for(count, length))
     if entries:
-        result = SortedSet()
         result.load(entries)
+        release(entries)
         call.database.set(destination, result)
     elif call.database.get(destination) is not None:
         call.database.delete(destination)
-    return len(entries)
+    return count

@@ -9,18 +9,30 @@ from quorate.kv.definition import Family
 from quorate.kv.doubles import format_double, parse_double
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
-from quorate.kv.members import parse_random_count, random_member, random_members
+from quorate.kv.members import (
+    check_additions,
+    has_any,
+    parse_random_count,
+    pay_for_changes,
+    random_member,
+    random_members,
+)
 from quorate.kv.parsing import syntax_error
+from quorate.kv.parts import release, string_parts
 from quorate.kv.replies import NULL_ARRAY, Reply
 from quorate.kv.scanning import scan_members
-from quorate.kv.sorted_results import BYTES_PER_STEP, SCORED_STEPS, pairs_of
+from quorate.kv.sorted_results import BYTES_PER_STEP, SCORED_STEPS, SEARCH_STEPS, pairs_of
 from quorate.kv.sorted_value import SortedSet
+from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")
 command = partial(SORTED_SETS.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
 """To add, move or remove one member by its name."""
+_USUAL_SCORE_BYTES: Final = 32
+_PARSED_PER_STEP: Final = 8
+"""Bytes of an unusually long score."""
 
 _NX: Final = 1
 _XX: Final = 2
@@ -39,16 +51,24 @@ _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b
 def zadd(call: Call, key: bytes, *words: bytes) -> Reply:
     options, scores, members = _parse_additions(call, words)
     value = call.collection(key, SortedSet)
+    length = total_length(members)
+    pay_for_changes(call, value, len(members), length)
+    if not options & _XX:
+        check_additions(call, value, members, length)
     if options & _INCR:
         return _increment(call, key, value, members[0], scores[0], options)
-    before, changed = len(value), 0
-    for position, member in enumerate(members):
-        old, score = value.get(member), scores[position]
-        if old != score and _is_allowed(options, old, score):
-            if not changed:
-                call.database.prepare_change(key, value)
-            value.set(member, score)
-            changed += 1
+    before, changed, position = len(value), 0, 0
+    for part in string_parts(members):
+        for member in part:
+            old, score = value.get(member), scores[position]
+            position += 1
+            if old != score and _is_allowed(options, old, score):
+                if not changed:
+                    call.database.prepare_change(key, value)
+                value.set(member, score)
+                changed += 1
+    release(scores)
+    release(members)
     if changed:
         call.database.update(key, value)
     return changed if options & _CH else len(value) - before
@@ -61,20 +81,26 @@ def _parse_additions(call: Call, words: tuple[bytes, ...]) -> tuple[int, list[fl
     while first < len(words) and (option := _OPTIONS.get(words[first].upper(), 0)):
         options |= option
         first += 1
+        if first > PART_ITEMS:
+            pause_point()
     if first == len(words) or (len(words) - first) % 2:
         raise syntax_error()
     if options:
         _check_options(options, pairs=(len(words) - first) // 2)
     scores: list[float] = []
     members: list[bytes] = []
-    for position in range(first, len(words), 2):
-        score, member = parse_double(words[position]), words[position + 1]
-        if score is None:
-            raise CommandError("value is not a valid float")
-        if len(member) > call.keyspace.max_value_bytes:
-            raise call.keyspace.too_long()
-        scores.append(score)
-        members.append(member)
+    for part in string_parts(words[first:]):
+        for position in range(0, len(part), 2):
+            text, member = part[position], part[position + 1]
+            if len(text) > _USUAL_SCORE_BYTES:
+                call.spend_from_level_7(len(text) // _PARSED_PER_STEP)
+            score = parse_double(text)
+            if score is None:
+                raise CommandError("value is not a valid float")
+            if len(member) > call.keyspace.max_value_bytes:
+                raise call.keyspace.too_long()
+            scores.append(score)
+            members.append(member)
     return options, scores, members
 
 
@@ -129,12 +155,14 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
 def zrem(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.collection(key, SortedSet)
     call.spend(len(members) * _CHANGE_STEPS)
-    if all(value.get(member) is None for member in members):
+    pay_for_changes(call, value, len(members), total_length(members))
+    if not has_any(value, members):
         return 0
     before = len(value)
     call.database.prepare_change(key, value)
-    for member in members:
-        value.pop(member)
+    for part in string_parts(members):
+        for member in part:
+            value.pop(member)
     call.database.update(key, value)
     return before - len(value)
 
@@ -157,7 +185,10 @@ def zscore(call: Call, key: bytes, member: bytes) -> Reply:
 def zmscore(call: Call, key: bytes, *members: bytes) -> Reply:
     value = call.collection(key, SortedSet)
     call.spend(len(members) * SCORED_STEPS)
-    return [value.get(member) for member in members]
+    scores: list[float | None] = []
+    for part in string_parts(members):
+        scores += [value.get(member) for member in part]
+    return scores
 
 
 @command(
@@ -190,6 +221,7 @@ def _rank(
     score = value.get(member)
     if score is None:
         return NULL_ARRAY if options else None
+    call.spend_from_level_7(SEARCH_STEPS + len(member) // BYTES_PER_STEP)
     rank = value.rank(score, member)
     if is_reversed:
         rank = len(value) - 1 - rank
@@ -212,7 +244,7 @@ def zrandmember(call: Call, key: bytes, *words: bytes) -> Reply:
     if not has_scores:
         return members
     call.spend(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
-    return pairs_of(members, value.score)
+    return pairs_of(members, value.get)
 
 
 @command(

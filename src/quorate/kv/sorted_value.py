@@ -9,12 +9,12 @@ from bisect import bisect_left
 from typing import ClassVar, Final
 
 import msgspec
-from sortedcontainers import SortedList
 
-from quorate.kv.hashed_dict import HashedDict
 from quorate.kv.keyed import Keyed
+from quorate.kv.parts import release, sorted_in_parts, string_parts
+from quorate.kv.sorted_order import Order
 
-_SCORE_BYTES: Final = 8
+SCORE_BYTES: Final = 8
 _Part = tuple[int, dict[bytes, float], bool]
 _double: Final = struct.Struct(">d").pack
 _read_double: Final = struct.Struct(">d").unpack_from
@@ -29,12 +29,29 @@ def _sortable(score: float) -> bytes:
 
 def entries_of(scores: dict[bytes, float]) -> list[bytes]:
     """Returns the entries for these members, in order."""
-    return sorted([_sortable(score) + member for member, score in scores.items()])
+    entries: list[bytes] = []
+    for part in string_parts([*scores]):
+        entries += [_sortable(scores[member]) + member for member in part]
+    return _in_order(entries)
+
+
+def entries_in(scores: Keyed[float]) -> list[bytes]:
+    """Returns the entries for the members of a collection, in order."""
+    entries: list[bytes] = []
+    for piece in scores.pieces():
+        entries += [_sortable(score) + member for member, score in piece.items()]
+    return _in_order(entries)
+
+
+def _in_order(entries: list[bytes]) -> list[bytes]:
+    ordered = sorted_in_parts(entries)
+    release(entries)
+    return ordered
 
 
 def member_of(entry: bytes) -> bytes:
     """Returns the member of an entry."""
-    return entry[_SCORE_BYTES:]
+    return entry[SCORE_BYTES:]
 
 
 def score_of(entry: bytes) -> float:
@@ -42,7 +59,7 @@ def score_of(entry: bytes) -> float:
     if entry[0] >= _SIGN:
         negated: float = _read_double(entry)[0]
         return -negated
-    score: float = _read_double(entry[:_SCORE_BYTES].translate(_INVERTED))[0]
+    score: float = _read_double(entry[:SCORE_BYTES].translate(_INVERTED))[0]
     return score
 
 
@@ -56,22 +73,20 @@ class SortedSet(Keyed[float]):
     def __init__(self) -> None:
         super().__init__()
         # A small set is unpacked for each command, and sorted only if the command needs that.
-        self._order: SortedList[bytes] | None = None
+        self._order: Order | None = None
 
-    def _sorted(self) -> "SortedList[bytes]":
+    def _sorted(self) -> Order:
         if self._order is None:
-            members = self.members
-            if isinstance(members, HashedDict):  # as it begins to be restored
-                members = {member: score for _, member, score in members.items()}
-            self._order = SortedList(entries_of(members))
+            self._order = Order(entries_in(self))
         return self._order
 
     def load(self, entries: list[bytes]) -> None:
         """Fills a new set with the entries of distinct members, faster than `set` does."""
         assert not len(self)
-        for entry in entries:
-            super().set(member_of(entry), score_of(entry))
-        self._order = SortedList(entries)
+        for part in string_parts(entries):
+            for entry in part:
+                super().set(member_of(entry), score_of(entry))
+        self._order = Order(entries)
 
     def names(self) -> list[bytes]:
         """Returns all members; by rank if they are not hashed, as Redis scans a small set."""
@@ -104,28 +119,29 @@ class SortedSet(Keyed[float]):
 
     def rank(self, score: float, member: bytes = b"") -> int:
         """Returns how many members come before this score and member, which need not exist."""
-        return int(self._sorted().bisect_left(_sortable(score) + member))
+        return self._sorted().rank(_sortable(score) + member)
 
     def rank_after(self, score: float) -> int:
         """Returns how many members have at most this score."""
-        following = (int.from_bytes(_sortable(score)) + 1).to_bytes(_SCORE_BYTES)
-        return int(self._sorted().bisect_left(following))
+        following = (int.from_bytes(_sortable(score)) + 1).to_bytes(SCORE_BYTES)
+        return self._sorted().rank(following)
 
     def rank_by_bytes(self, member: bytes) -> int:
         """Returns how many members are less than these bytes, if the members ascend by rank."""
         order = self._sorted()
-        if not order:
+        if not len(order):
             return 0
-        score = score_of(order[0])
-        if score == score_of(order[-1]):
+        score = score_of(order.at(0))
+        if score == score_of(order.at(len(order) - 1)):
             return self.rank(score, member)
-        end = _SCORE_BYTES + len(member)  # further bytes decide nothing, and may be many
-        return bisect_left(order, member, key=lambda entry: entry[_SCORE_BYTES:end])
+        end = SCORE_BYTES + len(member)  # further bytes decide nothing, and may be many
+        return bisect_left(
+            range(len(order)), member, key=lambda rank: order.at(rank)[SCORE_BYTES:end]
+        )
 
     def entries(self, start: int, stop: int) -> list[bytes]:
         """Returns the entries from one rank to before another, without copying their bytes."""
-        entries: list[bytes] = self._sorted()[start:stop]
-        return entries
+        return self._sorted().between(start, stop)
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Returns the members from one rank to before another."""
@@ -133,15 +149,21 @@ class SortedSet(Keyed[float]):
 
     def remove_entries(self, start: int, entries: list[bytes]) -> None:
         """Removes what `entries` has returned from this rank on, faster than `pop` does."""
-        for entry in entries:
-            super().pop(member_of(entry))
-        del self._sorted()[start : start + len(entries)]
+        order = self._sorted()
+        for part in string_parts(entries):
+            for entry in part:
+                super().pop(member_of(entry))
+        order.remove_range(start, start + len(entries))
+
+    def release(self) -> None:
+        if self._order is not None:
+            self._order.remove_range(0, len(self._order))
+        super().release()
 
     # ------------------------------------------------------------------ for its database
 
-    @property
-    def size(self) -> int:
-        return 2 * self.content_bytes + self.member_bytes * len(self)  # the order has each too
+    def size_for(self, count: int, content_bytes: int) -> int:
+        return 2 * content_bytes + self.member_bytes * count  # the order has each too
 
     def copy(self) -> "SortedSet":
         copy = SortedSet()
@@ -159,7 +181,8 @@ class SortedSet(Keyed[float]):
         self._restore(members, is_hashed=is_hashed)
 
     def free(self, count: int) -> bool:
-        if not self._order:
+        order = self._order
+        if order is None or not len(order):
             return super().free(count)
-        del self._order[-count:]
+        order.remove_range(max(0, len(order) - count), len(order))
         return True

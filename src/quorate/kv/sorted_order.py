@@ -1,0 +1,164 @@
+"""Distinct strings in ascending order, as a list of short lists: the order of a sorted set.
+
+Unlike a `SortedList`, it is filled, copied and cut with pause points, and in linear time.
+"""
+
+from bisect import bisect_left, insort
+from typing import Final
+
+from quorate.slices import in_parts, pause_point
+
+_CHUNK_ENTRIES: Final = 1_024
+_LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
+_SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
+"""Only a chunk that is alone may be shorter."""
+
+
+class Order:
+    """A *rank* is a position in the order, from 0.
+
+    Args:
+        entries: in order.
+    """
+
+    def __init__(self, entries: list[bytes]) -> None:
+        self._chunks: list[list[bytes]] = []
+        self._lasts: list[bytes] = []  # of each chunk
+        self._sums: list[int] = []  # a Fenwick tree of their lengths; empty until it is needed
+        self._length = len(entries)
+        if entries:
+            for part in in_parts(entries, _CHUNK_ENTRIES):
+                self._chunks.append([*part])
+                self._lasts.append(part[-1])
+            self._note_change(len(self._chunks) - 1, 0)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def copy(self) -> "Order":
+        """Returns an equal one that changes by itself."""
+        copy = Order([])
+        for chunk in self._chunks:
+            pause_point()
+            copy._chunks.append(chunk.copy())
+        copy._lasts, copy._length = self._lasts.copy(), self._length
+        return copy
+
+    def _summed(self) -> list[int]:
+        if not self._sums:
+            self._sums = sums = [0, *map(len, self._chunks)]
+            for node in range(1, len(sums)):
+                parent = node + (node & -node)
+                if parent < len(sums):
+                    sums[parent] += sums[node]
+        return self._sums
+
+    def _locate(self, rank: int) -> tuple[int, int]:
+        """Returns the number of the chunk with an existing rank, and the offset in it."""
+        chunks = self._chunks
+        if rank < len(chunks[0]):
+            return 0, rank
+        before_last = self._length - len(chunks[-1])
+        if rank >= before_last:
+            return len(chunks) - 1, rank - before_last
+        sums, number = self._summed(), 0
+        width = 1 << len(chunks).bit_length()
+        while width := width >> 1:
+            if number + width < len(sums) and sums[number + width] <= rank:
+                number += width
+                rank -= sums[number]
+        return number, rank
+
+    def rank(self, entry: bytes) -> int:
+        """Returns how many entries are less than this one, which need not exist."""
+        number = bisect_left(self._lasts, entry)
+        if number == len(self._lasts):
+            return self._length
+        rank = bisect_left(self._chunks[number], entry)
+        if number:
+            sums = self._summed()
+            while number:
+                rank += sums[number]
+                number &= number - 1
+        return rank
+
+    def at(self, rank: int) -> bytes:
+        """Returns an existing entry."""
+        number, offset = self._locate(rank)
+        return self._chunks[number][offset]
+
+    def between(self, start: int, stop: int) -> list[bytes]:
+        """Returns the entries from one rank to before another, as far as they exist."""
+        count = min(stop, self._length) - start
+        if count <= 0:
+            return []
+        number, offset = self._locate(start)
+        found = self._chunks[number][offset : offset + count]
+        while len(found) < count:
+            pause_point()
+            number += 1
+            found += self._chunks[number][: count - len(found)]
+        return found
+
+    # ------------------------------------------------------------------ changes
+
+    def add(self, entry: bytes) -> None:
+        """Adds an entry that does not exist."""
+        number = bisect_left(self._lasts, entry)
+        if number < len(self._lasts):
+            insort(self._chunks[number], entry)
+        elif number:
+            number -= 1
+            self._chunks[number].append(entry)
+        else:
+            self._chunks.append([entry])
+            self._lasts.append(entry)
+        self._note_change(number, 1)
+
+    def remove(self, entry: bytes) -> None:
+        """Removes an existing entry."""
+        number = bisect_left(self._lasts, entry)
+        chunk = self._chunks[number]
+        del chunk[bisect_left(chunk, entry)]
+        self._note_change(number, -1)
+
+    def remove_range(self, start: int, stop: int) -> None:
+        """Removes the existing entries from one rank to before another."""
+        if start == stop:
+            return
+        first, offset = self._locate(start)
+        last, end = self._locate(stop - 1)
+        chunks = self._chunks
+        if first == last:
+            del chunks[first][offset : end + 1]
+        else:
+            for number in range(first + 1, last):
+                pause_point()
+                chunks[number].clear()
+            self._replace(first, last + 1, [chunks[first][:offset] + chunks[last][end + 1 :]])
+        self._note_change(first, start - stop)
+
+    def _note_change(self, number: int, added: int) -> None:
+        """Counts the entries that a chunk has gained, and keeps its length within the bounds."""
+        self._length += added
+        chunks = self._chunks
+        chunk = chunks[number]
+        if len(chunk) > _LONGEST_CHUNK:
+            self._replace(number, number + 1, [chunk[: len(chunk) // 2], chunk[len(chunk) // 2 :]])
+        elif len(chunk) < _SHORTEST_CHUNK and len(chunks) > 1:
+            number = max(0, number - 1)
+            self._replace(number, number + 2, [chunks[number] + chunks[number + 1]])
+            self._note_change(number, 0)
+        elif not chunk:
+            self._replace(0, 1, [])
+        else:
+            self._lasts[number] = chunk[-1]
+            sums, node = self._sums, number + 1
+            while node < len(sums):
+                sums[node] += added
+                node += node & -node
+
+    def _replace(self, first: int, stop: int, chunks: list[list[bytes]]) -> None:
+        self._chunks[first:stop] = chunks
+        self._lasts[first:stop] = [chunk[-1] if chunk else b"" for chunk in chunks]
+        self._sums = []
