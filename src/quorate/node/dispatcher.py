@@ -20,6 +20,7 @@ from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.debug import debug_subcommand, describe_state, parse_sleep_us
 from quorate.node.guard import Guard
+from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
 from quorate.node.local_commands import LocalCommands
@@ -52,6 +53,7 @@ class Dispatcher:
         *,
         parser: Parser,
         guard: Guard,
+        holds: Holds,
         pending: PendingRequests,
         backups: Backups,
         memory: ClientMemory,
@@ -67,6 +69,7 @@ class Dispatcher:
         self._limits = limits
         self._parser = parser
         self._guard = guard
+        self._holds = holds
         self._pending = pending
         self._backups = backups
         self._memory = memory
@@ -143,6 +146,9 @@ class Dispatcher:
             if command.name == "acl" and connection.clearance.has_changed_users:
                 self._change_users(connection, command, arguments, now)
                 return
+            if command.name == "debug" and self._replica.jobs.is_busy:  # `STATE` needs the state
+                self._holds.delay(connection, now + 1, is_stranger=False)
+                return
             if command.name == "quorate.backup":
                 self._back_up(connection, command, arguments, now)
                 return
@@ -186,6 +192,8 @@ class Dispatcher:
         if request.returned is not None:
             size += self._length(request.returned)
         self._pending.add(connection, request, size=size, now=now).measure(command, arguments, size)
+        if request.returned is not None and self._replica.jobs.is_busy:  # see `_length`
+            connection.awaited = connection.last_slot
         if command.name == "watch":  # what it finds belongs to the `EXEC` behind it
             connection.awaited = connection.last_slot
         elif command.run is None and "admin" in command.flags:
@@ -277,8 +285,11 @@ class Dispatcher:
         """Returns the length of the value that a write will answer with, as far as is known.
 
         Its reply exists as soon as it is executed, unlike that of a read. So it counts from the
-        beginning, and a pipeline of such writes waits for its first replies.
+        beginning, and a pipeline of such writes waits for its first replies. While the state is
+        busy the length is not known, and the requests behind the write wait for its reply.
         """
+        if self._replica.jobs.is_busy:
+            return 0
         length = self._replica.query(query)
         return length if isinstance(length, int) else 0  # a value of another type
 

@@ -4,7 +4,7 @@ The gateway parses requests and gives them to the `Dispatcher`. It sends the rep
 memory that clients take up within its limits.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from itertools import count
 
 import msgspec
@@ -26,16 +26,17 @@ from quorate.node.login_watch import LoginWatch
 from quorate.node.meter import Meter
 from quorate.node.own_session import OwnSession
 from quorate.node.pending_requests import PendingRequests
-from quorate.node.read_pace import ReadPace
+from quorate.node.read_queue import ReadQueue
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.node.script_log import ScriptLog
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
+from quorate.slices import Slicer, SliceTimer
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import LargeRequestLimits
-from quorate.wire.resp_reply import encode_error, encode_reply
+from quorate.wire.resp_reply import encode_error
 
 _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
 
@@ -48,6 +49,7 @@ class Gateway:
         own_session: carries the writes of plain connections.
         commands: answers what concerns a connection or the node itself.
         limits: of this node.
+        timer: decides where slices end.
 
     Attributes:
         meter: of the node.
@@ -59,6 +61,7 @@ class Gateway:
         own_session: OwnSession,
         commands: LocalCommands,
         limits: NodeLimits,
+        timer: SliceTimer | None = None,
     ) -> None:
         self._replica = replica
         self._commands = commands
@@ -73,7 +76,10 @@ class Gateway:
         self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._connection_ids = count(1)
         self._script_log = ScriptLog()
-        self._pace = ReadPace(replica)
+        self._reads = ReadQueue(replica, self._memory, self._active)
+        self._reports: deque[Report] = deque()
+        self._reported_at = 0
+        self._reporter = Slicer(timer)  # the reply to a write may take long to encode
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
         self._holds = Holds(replica, self._active)
@@ -87,6 +93,7 @@ class Gateway:
             limits,
             parser=self._parser,
             guard=self._guard,
+            holds=self._holds,
             pending=self._pending,
             backups=self._backups,
             memory=self._memory,
@@ -161,6 +168,7 @@ class Gateway:
         if connection is not None:
             self._active.pop(connection_id, None)
             self._wanting_room.pop(connection_id, None)
+            self._reads.forget(connection)
             self._holds.forget(connection)  # first, so that nothing can release it
             self._dispatcher.forget(connection)
             self._login_watch.forget(connection_id)
@@ -199,7 +207,9 @@ class Gateway:
     @property
     def is_idle(self) -> bool:
         """Whether every request is answered and every answer was given out."""
-        if not self._pending.is_empty or self._active or self._wanting_room:
+        if self._active or self._wanting_room:
+            return False
+        if not self._pending.is_empty or not self._reads.is_empty:
             return False
         return not any(connection.unread for connection in self._connections.values())
 
@@ -265,13 +275,30 @@ class Gateway:
         """Notes that all replies given out are sent, except those told by `client_unsent`."""
         self._memory.begin_turn()
         self._commands.begin_turn()
-        self._pace.begin_turn()
+        self._reads.begin_turn()
+        if self._reporter.is_paused:
+            self._reporter.resume()
 
     def end_turn(self, ready: GatewayReady) -> None:
         """Gives the driver the answered requests, to measure when it sends the replies."""
         answers = self.meter.answers
         if answers.slots:
             ready.answered, answers.slots = answers.slots, []
+
+    def take_reports(self, reports: list[Report], now: int) -> None:
+        """Takes in the reports of the replica, over several turns if replies are large."""
+        self._reports.extend(reports)
+        self._reported_at = now
+        if not self._reporter.is_paused:
+            self._reporter.run(self._take_queued_reports)
+
+    def _take_queued_reports(self) -> None:
+        while self._reports:
+            self.take_report(self._reports.popleft(), self._reported_at)
+
+    def stop(self) -> None:
+        """Ends the paused work, because the node has ended."""
+        self._reporter.cancel()
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
@@ -313,6 +340,9 @@ class Gateway:
             Whether the replica got new reads.
         """
         self._guard.refusal = refusal
+        if self._reporter.is_paused:  # in the middle of the pending requests, which have to wait
+            self._serve_active(ready, now)
+            return False
         self._follow_users(ready, now, can_submit=can_submit)
         if lines := self._script_log.take_lines(self._replica.state.machine, now):
             ready.audit = (*ready.audit, *lines)
@@ -346,6 +376,8 @@ class Gateway:
         """Returns when `advance` has something to do; at once if a connection can make progress."""
         if (
             self._active
+            or self._reporter.is_paused
+            or not self._reads.is_empty
             or self._dispatcher.has_effects
             or self._monitors.has_work
             or (self._wanting_room and self._memory.has_room_next_turn)
@@ -440,18 +472,14 @@ class Gateway:
             self._serve(connection, ready, now)
         for connection in active.values():
             self._serve(connection, ready, now)
-        last = self._pace.used_up_by
-        if last in self._active:  # the others come first in the next turn
-            self._active[last] = self._active.pop(last)
 
     def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
         slot = connection.only_ready_read
-        if slot is not None and not self._must_wait(slot):  # by far the most frequent
-            self._answer_read(slot)
-            self._send_reply(slot, ready)
+        if slot is not None:  # by far the most frequent
+            if self._reads.answer(slot, now):
+                self._send_reply(slot, ready)
             return
-        if connection.next_ready_read() is not None:
-            self._answer_reads(connection)
+        waits_for_state = not self._answer_reads(connection, now)
         if connection.backlog:
             self._pending.begin_backlog(connection, now)
         if connection.unread or connection.final_reply is not None:
@@ -463,6 +491,8 @@ class Gateway:
             if connection.closing:
                 ended = ready.broken if connection.final_reply else ready.closing
                 ended.append(connection.id)
+        elif waits_for_state:
+            pass  # the queue of reads activates it
         elif connection.next_ready_read() is not None and self._memory.is_full_of_replies:
             self._wanting_room[connection.id] = connection
         elif connection.can_progress:
@@ -477,22 +507,10 @@ class Gateway:
             else:
                 ready.questions.append((ticket, address, question))
 
-    def _answer_reads(self, connection: Connection) -> None:
+    def _answer_reads(self, connection: Connection, now: int) -> bool:
+        """Answers ready reads while there is room; returns False if one waits for the state."""
         while (slot := connection.next_ready_read()) is not None and connection.room > 0:
-            if self._must_wait(slot):
-                break
-            self._answer_read(slot)
+            if not self._reads.answer(slot, now):
+                return False
             connection.settle(slot)
-
-    def _must_wait(self, slot: Slot) -> bool:
-        """Whether a read has to wait for the next turn, because others have used up this one."""
-        assert slot.read is not None
-        return slot.read.may_take_long and self._pace.used_up_by != 0
-
-    def _answer_read(self, slot: Slot) -> None:
-        assert slot.read is not None
-        result = slot.read.reply(self._replica.query(slot.read.query))
-        if slot.read.may_take_long:
-            self._pace.count(slot.read, slot.connection.id)
-        slot.reply = encode_reply(result, slot.protocol)
-        self._memory.pending_bytes -= slot.size
+        return True

@@ -37,6 +37,7 @@ from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import LARGE_REPLICA_LIMITS, ReplicaLimits
+from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
 
@@ -56,6 +57,7 @@ class Node:
         raft_state_bytes: how much Raft state the disk holds.
         service: what the node replicates.
         users: those that it knew before this start.
+        timer: decides where the slices of long commands end. Without one, they do not pause.
 
     Attributes:
         replica: this server's copy of the table, and Raft.
@@ -79,6 +81,7 @@ class Node:
         raft_state_bytes: int = 0,
         service: Service = TABLE,
         users: Users | None = None,
+        timer: SliceTimer | None = None,
     ) -> None:
         info, settings = info or NodeInfo(), settings or NodeSettings()
         node, boot = identity.node, identity.boot
@@ -103,6 +106,7 @@ class Node:
             ReplicaLimits() if settings.levels.highest == 1 else LARGE_REPLICA_LIMITS,
             snapshots=settings.snapshots.of_node(node),
             raft_state_bytes=raft_state_bytes,
+            timer=timer,
         )
         self.raft = self.replica.raft
         self.members = Members(self.replica, {**identity.peer_data_ids, node: info.data_id})
@@ -139,6 +143,7 @@ class Node:
                 ),
             ),
             settings.limits,
+            timer,
         )
         self.gateway.level = self.level.for_clients
         if self.raft.current_term > 0:
@@ -194,6 +199,11 @@ class Node:
         self._is_leaving = True
         self.gateway.leave()
 
+    def stop(self) -> None:
+        """Drops a command that has paused, and with it the state. No turn may follow."""
+        self.replica.jobs.cancel()
+        self.gateway.stop()
+
     def transfer_leadership(self, now: int) -> bool:
         """Begins to hand leadership over; returns False if there is nothing to hand over."""
         successor = self.replica.successor(now)
@@ -218,6 +228,7 @@ class Node:
         """
         replica, gateway = self.replica, self.gateway
         clients = GatewayReady()
+        replica.jobs.begin_turn(now)
         gateway.begin_turn()
         self.members.complete(now)
         level_may_change = not self.level.is_latest
@@ -226,8 +237,8 @@ class Node:
         if self.raft.configuration is not self._compared:
             self._compare_clocks(now)  # other members may count
         while True:
-            for report in replica.take_reports(now):
-                gateway.take_report(report, now)
+            if reports := replica.take_reports(now):
+                gateway.take_reports(reports, now)
             if level_may_change:
                 gateway.level = self.level.for_clients
             has_reads = gateway.advance(

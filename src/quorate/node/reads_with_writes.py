@@ -41,9 +41,11 @@ class ReadsWithWrites:
         """Reserves memory for the replies to the first reads of a connection's backlog.
 
         Returns:
-            The bytes for each read; None if there is not enough memory for all, or one may take
-            long.
+            The bytes for each read; None if there is not enough memory for all, one may take
+            long, or the state is busy.
         """
+        if self._replica.jobs.is_busy:
+            return None
         requests = [request for request, _ in islice(connection.backlog, count)]
         reads = [request for request in requests if isinstance(request, Read)]
         if any(read.may_take_long for read in reads):

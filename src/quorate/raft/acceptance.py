@@ -23,13 +23,16 @@ class Acceptance:
         self._log = persistence.log
         self._outbox = outbox
 
-    def accept(self, sender: NodeId, request: AppendEntries, *, commit_index: int) -> int | None:
+    def accept(
+        self, sender: NodeId, request: AppendEntries, *, commit_index: int, applied_index: int
+    ) -> int | None:
         """Answers a request of the current leader.
 
         Args:
             sender: the leader.
             request: its request.
             commit_index: entries up to here never change (Raft §5.4).
+            applied_index: for the answer.
 
         Returns:
             Up to where this request shows that the log equals the leader's; None if it was refused.
@@ -58,6 +61,7 @@ class Acceptance:
             match_index=match_index,
             conflict_index=0,
             conflict_term=0,
+            applied_index=applied_index,
         )
         self._outbox.send_after(self._persistence.promise_of_entries(match_index), sender, answer)
         return match_index

@@ -385,8 +385,11 @@ class Raft(ServerState):
         """Whether there is anything to write or to send, apart from timers."""
         return self._persistence.has_write or self._outbox.has_messages
 
-    def take_events(self, now: int) -> Events:
-        """Returns what has become known to the layer above; see `Events`."""
+    def take_events(self, now: int, *, can_apply: bool = True) -> Events:
+        """Returns what has become known to the layer above; see `Events`.
+
+        Committed entries and a snapshot wait for a call with `can_apply`.
+        """
         self._observe(now)
         if isinstance(self._role, Leader):
             self._promote_learner(self._role)
@@ -397,9 +400,18 @@ class Raft(ServerState):
         events, self._events = self._events, Events()
         if self.is_transferring:  # they wait for the next leader
             self._events.forwarded, events.forwarded = events.forwarded, []
-        events.snapshot = self._delivery.take_snapshot()
-        events.committed = self._delivery.take_entries(self.commit_index)
+        if can_apply:
+            events.snapshot = self._delivery.take_snapshot()
+            events.committed = self._delivery.take_entries(self.commit_index)
         return events
+
+    def return_entries(self, *, after: int) -> None:
+        """Takes back the entries after an index that `take_events` has just returned."""
+        self._delivery.take_back(after=after)
+
+    def postpone_forwards(self, now: int) -> None:
+        """Gives forwarded proposals more time, because an entry takes long, on the leader too."""
+        self._remote.postpone_forwards(now)
 
     def take_ready(self, now: int) -> Ready:
         """Returns the work for the driver; see `Ready`."""
@@ -560,7 +572,11 @@ class Raft(ServerState):
         if self._snapshot_is_lost:
             self._ask_for_snapshot(sender, request.id)
             return
-        match_index = self._acceptance.accept(sender, request, commit_index=self.commit_index)
+        if request.entries and self._delivery.is_congested(self.commit_index, self._now):
+            return  # like a lost message: the leader sends the entries again
+        match_index = self._acceptance.accept(
+            sender, request, commit_index=self.commit_index, applied_index=self._delivery.index
+        )
         if match_index is not None:
             # "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last
             # new entry)".

@@ -2,12 +2,16 @@
 
 Committed entries are handed out in order and in portions. An installed snapshot is handed out
 instead of the entries that it covers. No entries follow until the layer above has restored it. That
-may take a while, and the server goes on replicating and voting meanwhile.
+may take a while, and the server goes on replicating and voting meanwhile. So it does while the
+layer above works on an entry that takes long; that layer returns the rest of the portion then.
 """
 
 from quorate.raft.entry import Entry
 from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import SnapshotMetadata
+
+_COUNTING_PAUSE_US = 100_000
+"""The time between two counts of the waiting bytes: each takes longer the more entries wait."""
 
 
 class Delivery:
@@ -16,17 +20,21 @@ class Delivery:
     Args:
         log: has the entries.
         max_bytes: of the entries in one portion, with their headers.
+        max_waiting_bytes: see `is_congested`.
 
     Attributes:
         index: up to here everything was handed out, as entries or as a snapshot.
     """
 
-    def __init__(self, log: RaftLog, *, max_bytes: int) -> None:
+    def __init__(self, log: RaftLog, *, max_bytes: int, max_waiting_bytes: int) -> None:
         self._log = log
         self._max_bytes = max_bytes
         self.index = log.snapshot.index
         self._snapshot: SnapshotMetadata | None = None
         self._restoring_index = 0
+        self._max_waiting_bytes = max_waiting_bytes
+        self._is_congested = False
+        self._next_count_at = 0
 
     def has_something(self, commit_index: int) -> bool:
         """Whether there is a portion or a snapshot to hand out."""
@@ -43,6 +51,22 @@ class Delivery:
         entries = self._log.slice_bytes(self.index + 1, self._max_bytes, last=commit_index)
         self.index = entries[-1].index
         return entries
+
+    def take_back(self, *, after: int) -> None:
+        """Hands out the entries after an index of the last portion again."""
+        assert self._log.snapshot.index <= after <= self.index
+        self.index = after
+
+    def is_congested(self, commit_index: int, now: int) -> bool:
+        """Whether the committed entries behind the next one have more than `max_waiting_bytes`."""
+        if commit_index <= self.index + 1:
+            return False
+        if now >= self._next_count_at:
+            self._next_count_at = now + _COUNTING_PAUSE_US
+            self._is_congested = self._log.has_more_than(
+                self._max_waiting_bytes, first=self.index + 2, last=commit_index
+            )
+        return self._is_congested
 
     def install(self, snapshot: SnapshotMetadata) -> None:
         """Makes the layer above continue after this snapshot."""

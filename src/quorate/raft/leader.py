@@ -182,13 +182,28 @@ class Leader:
         }
 
     def successor(self, now: int) -> NodeId | None:
-        """Returns the able voter with the longest log; None if there is none."""
+        """Returns the able voter with the longest log; None if there is none.
+
+        A voter that is far behind in applying its log comes last: it could not answer for a while.
+        """
         able = [
             node
             for node, follower in self.followers(now).items()
             if self._configuration.is_voter(node) and follower.is_able
         ]
-        return max(able, key=self.match_index_of, default=None)
+        prompt = [node for node in able if not self._applies_late(self.progress[node])]
+        return max(prompt or able, key=self.match_index_of, default=None)
+
+    def _applies_late(self, progress: Progress) -> bool:
+        """Whether the entries that a follower has yet to apply span an election timeout."""
+        log, first = self._persistence.log, progress.applied_index + 1
+        if not 1 < first < progress.match_index:
+            return False
+        if first < log.first_index:
+            return progress.match_index >= log.first_index
+        (oldest,) = log.slice(first, first)
+        (newest,) = log.slice(progress.match_index, progress.match_index)
+        return 1000 * (newest.time_ms - oldest.time_ms) > self._settings.election_timeout_us
 
     # ------------------------------------------------------------------ handing over (§3.10)
 
@@ -461,6 +476,7 @@ class Leader:
             was_probing, was_far_behind = progress.probing, progress.is_far_behind
             matched = progress.match_index
             progress.succeeded(answer.id, match_index=answer.match_index)
+            progress.applied_index = answer.applied_index
             if progress.match_index > matched:
                 progress.advanced_at = now
             found = was_probing and not progress.probing

@@ -108,6 +108,8 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
             of the conflicting term, or the one after the follower's last entry.
         conflict_term: on failure the term of the follower's entry at `prev_log_index`; 0 if it
             has none there.
+        applied_index: on success the last entry that the follower has applied or is applying; 0
+            from an earlier release.
     """
 
     id: Number
@@ -116,6 +118,7 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
     match_index: Number
     conflict_index: Number
     conflict_term: Number
+    applied_index: Number = 0
 
 
 class SnapshotNeeded(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=False):

@@ -33,6 +33,7 @@ class Progress:
         first_id: answers to requests with lesser ids are not this follower's. They may be of one
             that was a member under the same id, and had other data.
         match_index: the log is known to be durable at the follower and equal up to here.
+        applied_index: what the follower has last said of its state machine; 0 if nothing.
         next_index: the first entry to send next.
         probing: see the module header.
         acknowledged_id: the greatest id of a request of this leader that was answered in its
@@ -57,6 +58,7 @@ class Progress:
     def __init__(self, *, next_index: int, now: int, first_id: int) -> None:
         self.first_id = first_id
         self.match_index = 0
+        self.applied_index = 0
         self.next_index = next_index
         self.probing = True
         self.acknowledged_id = 0

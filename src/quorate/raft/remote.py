@@ -159,9 +159,9 @@ class RemoteCalls:
         self._backoff_us = max(0, min(timeout_us, MAX_FORWARD_BACKOFF * shortest_us) - shortest_us)
 
     def postpone_forwards(self, now: int) -> None:
-        """Gives forwarded proposals more time, because the leader is busy with a large message.
+        """Gives forwarded proposals more time, because the leader is busy.
 
-        On a slow line, repeating them would make the line even slower.
+        Repeating them would give a slow line or a slow leader even more to do.
         """
         self._forwards_kept_until = now + self._forward_timeout_us
 

@@ -82,7 +82,11 @@ class ServerState:
         self._patient_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
-        self._delivery = Delivery(self._log, max_bytes=settings.max_committed_bytes)
+        self._delivery = Delivery(
+            self._log,
+            max_bytes=settings.max_committed_bytes,
+            max_waiting_bytes=settings.max_unapplied_bytes,
+        )
         if durable.snapshot.index > 0 and not durable.snapshot_is_lost:
             # The layer above begins with nothing.
             self._delivery.install(durable.snapshot)

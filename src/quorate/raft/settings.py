@@ -46,6 +46,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             fits. A disk that has stalled gets the rest in portions.
         max_committed_bytes: of committed entries handed out at once, with their headers, so that
             messages do not wait while a long log is applied. One entry always fits.
+        max_unapplied_bytes: of committed entries that a follower has yet to apply. Beyond it, the
+            follower takes no new entries.
         max_held_messages: messages that wait for a write. Beyond it, the oldest is dropped like a
             lost message.
         max_chunk_bytes: of a snapshot in one InstallSnapshot. One is under way to each follower.
@@ -71,6 +73,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     max_append_bytes: int = 1024 * 1024
     max_write_bytes: int = 8 * 1024 * 1024
     max_committed_bytes: int = 256 * 1024
+    max_unapplied_bytes: int = 256 * 1024 * 1024
     max_held_messages: int = 1024
     max_chunk_bytes: int = 512 * 1024
     trailing_bytes: int = 0
@@ -102,6 +105,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             "max_append_bytes",
             "max_write_bytes",
             "max_committed_bytes",
+            "max_unapplied_bytes",
             "max_held_messages",
             "max_chunk_bytes",
         ):

@@ -104,7 +104,9 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
         while self._waiting and (first := next(iter(self._waiting))) <= seq:
             reads = self._waiting.pop(first)
             if first == seq:
-                self._answered += [ReadAnswered(ticket, query(asked)) for ticket, asked in reads]
+                # A query may pause, and `take_answered` replaces the list meanwhile.
+                answered = [ReadAnswered(ticket, query(asked)) for ticket, asked in reads]
+                self._answered += answered
 
     def take_answered(self) -> list[ReadAnswered]:
         """Returns the reads that were answered since the last call."""

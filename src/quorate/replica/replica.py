@@ -6,6 +6,9 @@ gets a report for each ticket from `take_reports`. A submission is one attempt. 
 submit the operation again, and its session makes sure that it takes effect once.
 
 Snapshots of the state keep the log short. They are written and read by the driver, part by part.
+
+An entry or a read that takes long runs in slices, one with each turn (`jobs`). Raft goes on between
+them, and a snapshot from the leader waits for the end of the entry.
 """
 
 from collections.abc import Callable
@@ -20,6 +23,7 @@ from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.ready import ReplicaReady
@@ -29,6 +33,7 @@ from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.state_in_use import StateInUse
 from quorate.replica.submissions import Submissions
+from quorate.slices import SliceTimer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
 REPEATED_HERE_BYTES = 16 * 1024
@@ -47,6 +52,10 @@ FREEING_INTERVAL_US = 5_000
 While clients write, the leader appends none of its own.
 """
 
+MAX_APPLY_LAG_MS = 10_000
+"""A busy server with an older entry to apply is behind, and its clients should go elsewhere."""
+_RECENTLY_US = 500_000
+
 
 class Replica(Generic[QueryT, ResultT]):
     """One server's copy of a replicated state machine.
@@ -57,9 +66,11 @@ class Replica(Generic[QueryT, ResultT]):
         limits: of this server.
         snapshots: when and how fast snapshots are taken.
         raft_state_bytes: how much Raft state the disk holds.
+        timer: decides where slices end. Without one, all work is done at once.
 
     Attributes:
         raft: what this server knows of the cluster; read-only.
+        jobs: runs long reads, and tells whether the state is busy.
         taker: takes the snapshots; read-only.
         raft_state_bytes: how much Raft state the disk holds; read-only.
         moved_at: when a part of a large message last came from another server, or arrived there.
@@ -73,13 +84,17 @@ class Replica(Generic[QueryT, ResultT]):
         *,
         snapshots: SnapshotSettings | None = None,
         raft_state_bytes: int = 0,
+        timer: SliceTimer | None = None,
     ) -> None:
         self.raft: ServerState = raft
         self.taker = SnapshotTaker(snapshots or SnapshotSettings())
+        self.jobs = Jobs(timer, self.taker)
         self.raft_state_bytes = raft_state_bytes
         self.moved_at: int | None = None
         self._raft = raft
         self._in_use = StateInUse(new_state)
+        self._portion: tuple[Entry, ...] = ()  # being applied
+        self._has_caught_up = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level > 1
         self._next_deadline_ms: int | None = None  # as of the last `take_reports`
@@ -100,8 +115,24 @@ class Replica(Generic[QueryT, ResultT]):
         return self._in_use.level
 
     def query(self, query: QueryT) -> ResultT:
-        """Answers a query from that state."""
+        """Answers a query from that state, which must not be busy."""
+        assert not self.jobs.is_busy, "the state may be half changed"
         return self._in_use.state.query(query)
+
+    def is_working(self, now: int) -> bool:
+        """Whether long commands keep this server busy, and it keeps up with its leader.
+
+        Its clients just have to wait then.
+        """
+        raft, paused_at = self._raft, self.jobs.paused_at
+        if paused_at is None or now > paused_at + _RECENTLY_US or raft.leader is None:
+            return False
+        index = self.state.last_applied + 1
+        if not self._has_caught_up or index <= raft.log_start.index:
+            return False
+        return index > raft.commit_index or (
+            raft.time_ms(now) - raft.committed_entry(index).time_ms <= MAX_APPLY_LAG_MS
+        )
 
     # ------------------------------------------------------------------ operations and reads
 
@@ -162,20 +193,21 @@ class Replica(Generic[QueryT, ResultT]):
 
     def take_reports(self, now: int) -> list[Report]:
         """Applies committed entries; returns what became of operations and reads."""
-        if self._next_deadline_ms is not None:
+        jobs = self.jobs
+        if self._next_deadline_ms is not None and not jobs.is_busy:
             self.state.set_time(self._raft.time_ms(now))
         reads: list[Report] = []
         while True:
             ticket = self._reads.request_index()
             if ticket is not None:
                 self._raft.read(ticket, now)
-            events = self._raft.take_events(now)
+            events = self._raft.take_events(now, can_apply=jobs.may_apply)
             if events.snapshot is not None:
                 self._begin_restoring(events.snapshot, now)
             if events.snapshot_wanted:
                 self.taker.want()
-            for entry in events.committed:
-                self._apply(entry)
+            if events.committed:
+                self._apply_portion(events.committed, now)
             for outcome in events.forward_outcomes:
                 self._submissions.forward_ended(outcome)
             for read in events.reads:
@@ -186,7 +218,9 @@ class Replica(Generic[QueryT, ResultT]):
             if not self._reads.needs_index:
                 break
         self._submissions.interrupt_if_deposed()
-        if self._keys_may_expire:
+        if self.state.is_entry_open:
+            self._raft.postpone_forwards(now)
+        elif self._keys_may_expire:
             self._next_deadline_ms = self.state.next_deadline_ms
         return [
             *self._submissions.take_outcomes(),
@@ -194,10 +228,26 @@ class Replica(Generic[QueryT, ResultT]):
             *self._reads_before_writes.take_answered(),
         ]
 
-    def _apply(self, entry: Entry) -> None:
-        results = self.state.apply(entry, self._reads_before_writes)
-        self._submissions.applied(entry, results)
-        self.taker.applied(entry)
+    def _apply_portion(self, entries: tuple[Entry, ...], now: int) -> None:
+        """Applies entries until the slice is over, and returns those that have not begun."""
+        self._portion = entries
+        self.jobs.apply(self._apply_entries, now)
+        self._portion = ()  # so a paused job ends with its entry
+        state, raft = self.state, self._raft
+        begun = state.last_applied + state.is_entry_open
+        if begun < entries[-1].index:
+            raft.return_entries(after=begun)
+        if not self._has_caught_up:
+            self._has_caught_up = begun == raft.commit_index
+
+    def _apply_entries(self) -> None:
+        state, portion = self.state, self._portion
+        for entry in portion:
+            results = state.apply(entry, self._reads_before_writes)
+            self._submissions.applied(entry, results)
+            self.taker.applied(entry, state.entry_steps)
+            if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
+                return
 
     # ------------------------------------------------------------------ the other servers
 
@@ -318,7 +368,12 @@ class Replica(Generic[QueryT, ResultT]):
         """Handles timers that are due."""
         self._raft.wake(now)
         due = self._expiry_deadline()
-        if due is not None and due <= now:
+        if due is None or now < due:
+            return
+        if self.state.is_entry_open:  # it is not known when the keys after the next one expire
+            self._next_expiry_at = now + EXPIRY_INTERVAL_US
+            self._raft.propose(b"", now, kind=EntryKind.NO_OP)
+        else:
             deadline_ms = self.state.next_deadline_ms or 0
             has_expired = deadline_ms <= self.state.time_ms
             self._next_expiry_at = now + (
@@ -342,6 +397,8 @@ class Replica(Generic[QueryT, ResultT]):
 
     def deadline(self) -> int | None:
         """Returns when to call `wake` and `take_ready` next, at the latest."""
+        if self.jobs.is_busy:
+            return self.jobs.paused_at
         due = earliest(self._raft.deadline(), self._expiry_deadline())
         return earliest(due, self.snapshot_deadline())
 
@@ -387,6 +444,8 @@ class Replica(Generic[QueryT, ResultT]):
 
     def take_snapshot_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part of a snapshot to write, and begins a snapshot that is due."""
+        if self.jobs.is_busy:
+            return None
         self._in_use.free_old(now)
         if self.is_restoring:
             return None

@@ -91,6 +91,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         machine: executes the commands; from now on used by this object alone.
         sessions: from now on changed by this object alone.
         latest_level: the latest level by whose rules this server can apply entries.
+
+    Attributes:
+        is_entry_open: whether `apply` has begun and not ended. If it has paused (`quorate.slices`),
+            the state is that of no entry, and nothing else may use the machine.
     """
 
     def __init__(
@@ -101,6 +105,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         latest_level: int = 1,
     ) -> None:
         self.latest_level = latest_level
+        self.is_entry_open = False
         self._machine = machine
         self._leveled = machine if isinstance(machine, LeveledMachine) else None
         self._sessions = sessions
@@ -174,8 +179,16 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         """
         assert entry.index == self._last_applied + 1, "entries are applied one after the other"
         assert entry.time_ms >= self._time_ms, "cluster time never goes back"
+        self.is_entry_open = True
+        results = self._execute(entry, reads)
+        self.is_entry_open = False
         self._last_applied = entry.index
         self._last_applied_term = entry.term
+        return results
+
+    def _execute(
+        self, entry: Entry, reads: ReadsBeforeWrites[QueryT, ResultT] | None
+    ) -> tuple[OperationResult, ...]:
         self._time_ms = entry.time_ms
         self._sessions.expire(entry.time_ms)
         if entry.kind != EntryKind.DATA:
@@ -192,11 +205,16 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             operations = decode_batch(entry.data)
         except DecodeError as error:
             raise AssertionError(f"entry {entry.index} is committed but no batch") from error
-        return tuple([self._perform(operation, reads) for operation in operations])
+        return tuple([self._perform(operation, entry.index, reads) for operation in operations])
+
+    @property
+    def entry_steps(self) -> int:
+        """How much work the last entry has done, if the machine counts it."""
+        return 0 if self._leveled is None else self._leveled.entry_steps
 
     def earlier_result(self, operation: Operation) -> OperationResult | None:
-        """Returns the result of a client's writes if they were all executed already."""
-        if not isinstance(operation, Submission):
+        """Returns the result of a client's writes if they were all executed by earlier entries."""
+        if self.is_entry_open or not isinstance(operation, Submission):
             return None
         return self._sessions.earlier_outcomes(operation)
 
@@ -311,7 +329,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._enter(head.last_applied)
 
     def _perform(
-        self, operation: Operation, reads: ReadsBeforeWrites[QueryT, ResultT] | None
+        self, operation: Operation, index: int, reads: ReadsBeforeWrites[QueryT, ResultT] | None
     ) -> OperationResult:
         if isinstance(operation, Submission):
             before = None
@@ -324,6 +342,4 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 before=before,
                 leveled=self._leveled,
             )
-        return self._sessions.open_session(
-            operation, index=self._last_applied, time_ms=self._time_ms
-        )
+        return self._sessions.open_session(operation, index=index, time_ms=self._time_ms)

@@ -71,6 +71,8 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         max_raft_state: bytes of persisted Raft state above which a snapshot is taken; `NEVER` for
             no bound.
+        max_work_steps: a snapshot is also taken after entries with this much counted work, about
+            30 s, which a restart would have to repeat.
         part_bytes: least size of a part, except the last. A part may exceed it by one section.
         pause_us: between a written part and the next, so that clients come first.
         retry_us: pause after a snapshot for which there was no space, or that was damaged like the
@@ -80,6 +82,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     max_raft_state: int = 64 * 1024 * 1024
+    max_work_steps: int = 300_000_000
     part_bytes: int = 128 * 1024
     pause_us: int = 4_000
     retry_us: int = 10_000_000

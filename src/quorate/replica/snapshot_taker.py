@@ -1,8 +1,8 @@
 """Decides when a server takes a snapshot of its state, and takes it while the server goes on.
 
-A snapshot is due when the persisted Raft state exceeds its bound, or on request. It is written in
-parts with pauses between them, so that however large the state, no turn of the server has to make
-more than one part. A small state is a single part.
+A snapshot is due when the persisted Raft state exceeds its bound, when a replay of the log would
+take long, or on request. It is written in parts with pauses between them, so that however large the
+state, no turn of the server has to make more than one part. A small state is a single part.
 """
 
 from collections.abc import Iterator
@@ -12,6 +12,9 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.storage.snapshots import SnapshotPart
+
+MAX_HELD_UP_US = 10_000_000
+"""When long commands have held up a snapshot for this time, it gets a fifth of the further time."""
 
 
 class SnapshotTaker:
@@ -23,6 +26,7 @@ class SnapshotTaker:
     Attributes:
         has_failed: there was no space for the last snapshot, and none was finished since; read-
             only.
+        has_priority_until: until then, no long work should begin; read-only.
         completed: how many snapshots were taken; read-only.
     """
 
@@ -30,6 +34,9 @@ class SnapshotTaker:
         self._settings = settings
         self._is_wanted = False
         self._applied_bytes = 0
+        self._applied_steps = 0
+        self._held_up_us = 0
+        self.has_priority_until = 0
         self._walk: SnapshotWalk | None = None
         self._part_is_out = False
         self._not_before = 0
@@ -39,9 +46,20 @@ class SnapshotTaker:
 
     # ------------------------------------------------------------------ when
 
-    def applied(self, entry: Entry) -> None:
-        """Counts an entry that the next snapshot will cover."""
+    def applied(self, entry: Entry, steps: int = 0) -> None:
+        """Counts an entry that the next snapshot will cover, and its work."""
         self._applied_bytes += entry.size
+        self._applied_steps += steps
+        settings = self._settings
+        if self._applied_steps > settings.max_work_steps and settings.max_raft_state != NEVER:
+            self._is_wanted = True
+
+    def held_up(self, duration_us: int, now: int) -> None:
+        """Takes in that a long command has ended. No part could be taken while it ran."""
+        if self._walk is not None:
+            self._held_up_us += duration_us
+            if self._held_up_us > MAX_HELD_UP_US:
+                self.has_priority_until = now + duration_us // 4
 
     def want(self) -> None:
         """Requests a snapshot. If one is being taken, another one follows it."""
@@ -106,13 +124,13 @@ class SnapshotTaker:
             sections: the state as of now.
         """
         self._is_wanted = False
-        self._applied_bytes = 0
+        self._applied_bytes = self._applied_steps = self._held_up_us = 0
         self._walk = SnapshotWalk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the present snapshot, because a newer one was received."""
         self._walk = None
-        self._applied_bytes = 0
+        self._applied_bytes = self._applied_steps = self.has_priority_until = 0
         self.has_failed = False
 
     # ------------------------------------------------------------------ how fast
@@ -172,6 +190,7 @@ class SnapshotTaker:
         if self._walk is not None and self._walk.is_whole:
             self._walk = None
             self.completed += 1
+            self.has_priority_until = 0
             self.has_failed = False
         self._not_before = now + (0 if self._walk is None else self._settings.pause_us)
 

@@ -21,10 +21,13 @@ class LeveledMachine(Protocol):
     dropped_reply: bytes
     """Answers a repeated write whose own reply is not kept any more; a few bytes."""
 
+    entry_steps: int
+    """How much work the commands of the present entry have done, in steps of about 0.1 µs."""
+
     is_entry_spent: bool
     """Whether the commands of the present entry have worked for so long that no more are applied.
 
-    A server answers nothing while it applies an entry. This follows from state and entry alone.
+    Reads wait while a server applies an entry. This follows from state and entry alone.
     """
 
     def enter(self, *, index: int, date_ms: int, level: int) -> None:

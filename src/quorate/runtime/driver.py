@@ -155,6 +155,7 @@ class Driver:
     def stop(self) -> None:
         """Ignores everything that arrives from now on."""
         self._stopped = True
+        self._node.stop()
         for asking in self._asking:
             asking.cancel()
         if self._timer is not None:

@@ -1,20 +1,25 @@
 """Encodes replies, in RESP2 and in RESP3.
 
 The frequent replies have constants and small functions of their own; `encode_reply` takes any
-nested reply. This module does not know which reply a command has.
+nested reply, and has pause points if that is large. This module does not know which reply a command
+has.
 """
 
 from collections.abc import Mapping, Sequence
+from io import BytesIO
 from typing import Final, Literal, TypeAlias
 
 from quorate.kv.doubles import format_double
 from quorate.kv.replies import DoubleText, ErrorReply, NullArray, Reply, Shape, Shaped, SimpleString
+from quorate.slices import pause_point
 
 RespVersion: TypeAlias = Literal[2, 3]
 """The protocol of a connection: 2 until the client sends `HELLO 3`."""
 
 OK: Final = b"+OK\r\n"
 
+_ITEMS_PER_PAUSE: Final = 256
+_BYTES_PER_PAUSE: Final = 1024 * 1024
 _INTEGER = b":%d\r\n"  # with a literal format, mypyc never frees a number of 63 bits
 _NULL = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY = {2: b"*-1\r\n", 3: b"_\r\n"}
@@ -84,7 +89,7 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:  # noqa: PLR0912 
                 Shape.MAP, [item for pair in reply.items() for item in pair], version
             )
         case _:
-            return encode_array([encode_reply(item, version) for item in reply])
+            return _encode_items(b"*%d\r\n" % len(reply), reply, version)
 
 
 def _encode_double(text: bytes, version: RespVersion) -> bytes:
@@ -92,11 +97,37 @@ def _encode_double(text: bytes, version: RespVersion) -> bytes:
 
 
 def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion) -> bytes:
-    items = [encode_reply(item, version) for item in replies]
+    count = len(replies)
     if version == 2:
-        return encode_array(items)
+        return _encode_items(b"*%d\r\n" % count, replies, version)
     if shape is Shape.SET:
-        return b"~%d\r\n%b" % (len(items), b"".join(items))
+        return _encode_items(b"~%d\r\n" % count, replies, version)
     if shape is Shape.MAP:
-        return b"%%%d\r\n%b" % (len(items) // 2, b"".join(items))
-    return encode_array([b"*2\r\n%b%b" % (items[n - 1], items[n]) for n in range(1, len(items), 2)])
+        return _encode_items(b"%%%d\r\n" % (count // 2), replies, version)
+    return _encode_items(b"*%d\r\n" % (count // 2), replies, version, are_pairs=True)
+
+
+def _encode_items(
+    head: bytes, replies: Sequence[Reply], version: RespVersion, *, are_pairs: bool = False
+) -> bytes:
+    """Encodes replies behind a head. A large result grows part by part, and is never copied."""
+    pieces, size = [head], 0
+    whole: BytesIO | None = None
+    begins_pair = are_pairs
+    for reply in replies:
+        if begins_pair:
+            pieces.append(b"*2\r\n")
+        begins_pair = are_pairs and not begins_pair
+        piece = encode_bulk(reply) if type(reply) is bytes else encode_reply(reply, version)
+        pieces.append(piece)
+        size += len(piece)
+        if size >= _BYTES_PER_PAUSE or len(pieces) >= _ITEMS_PER_PAUSE:
+            if whole is None:
+                whole = BytesIO()
+            whole.writelines(pieces)
+            pieces, size = [], 0
+            pause_point()
+    if whole is None:
+        return b"".join(pieces)
+    whole.writelines(pieces)
+    return whole.getvalue()

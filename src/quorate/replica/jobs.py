@@ -1,0 +1,81 @@
+"""Lets entries and long reads take turns on the state, each in slices (`quorate.slices`).
+
+While one of them is paused, the state is busy: it may be half changed, and nothing else uses it.
+The turn in which a paused job ends belongs to those that have waited for it: quick reads, the
+snapshot, and a job of the other kind.
+"""
+
+from collections.abc import Callable
+
+from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.slices import Slicer, SliceTimer
+
+
+class Jobs:
+    """The one job that uses the state.
+
+    Args:
+        timer: see `Slicer`.
+        taker: waits while a job is paused.
+
+    Attributes:
+        is_busy: whether a job is paused; read-only.
+        paused_at: when a job was last found paused; None if none ever was. Read-only.
+    """
+
+    def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
+        self.is_busy = False
+        self.paused_at: int | None = None
+        self._slicer = Slicer(timer)
+        self._taker = taker
+        self._is_read = False
+        self._began_at = 0
+        self._entries_wait = False
+        self._reads_wait = False
+
+    def begin_turn(self, now: int) -> None:
+        """Begins a slice, and goes on with the paused job."""
+        self._slicer.begin_slice()
+        self._entries_wait = self._reads_wait = now < self._taker.has_priority_until
+        if not self.is_busy:
+            return
+        self.is_busy = False  # the job itself may use the state
+        self._slicer.resume()
+        self.is_busy, self.paused_at = self._slicer.is_paused, now
+        if not self.is_busy:
+            self._entries_wait, self._reads_wait = True, self._is_read
+            self._taker.held_up(now - self._began_at, now)
+
+    @property
+    def may_apply(self) -> bool:
+        """Whether entries may begin now."""
+        return not self.is_busy and not self._entries_wait
+
+    @property
+    def may_read(self) -> bool:
+        """Whether a long read may begin now. The first of a turn may exceed the slice."""
+        return not self.is_busy and not self._reads_wait
+
+    def is_slice_over(self) -> bool:
+        return self._slicer.is_slice_over
+
+    def apply(self, job: Callable[[], None], now: int) -> None:
+        """Runs a job that applies entries, until it ends or pauses."""
+        self._is_read = False
+        self._run(job, now)
+
+    def read(self, job: Callable[[], None], now: int) -> None:
+        """Runs a job that reads, until it ends or pauses."""
+        self._is_read = True
+        self._run(job, now)
+        self._reads_wait = self._slicer.is_slice_over
+
+    def _run(self, job: Callable[[], None], now: int) -> None:
+        self._slicer.run(job)
+        if self._slicer.is_paused:
+            self.is_busy = True
+            self.paused_at = self._began_at = now
+
+    def cancel(self) -> None:
+        """Ends the paused job. The state stays busy, since it may be half changed."""
+        self._slicer.cancel()
