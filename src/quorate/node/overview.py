@@ -173,7 +173,7 @@ class Overview:
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,
             level=self._level.present,
-            latest_level=self._level.levels.highest,
+            latest_level=self._level.offered,
         )
 
     def _members(self) -> tuple[MemberStatus, ...]:

@@ -36,6 +36,7 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
         time_ms: cluster time of that entry.
         level: in force. At level 1 neither this field nor the next is stored.
         date_offset_ms: the date minus cluster time.
+        draft: the number of the level's draft. It is not stored for a released level.
     """
 
     last_applied: int
@@ -43,6 +44,7 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     time_ms: int
     level: int = 1
     date_offset_ms: int = 0
+    draft: int = 0
 
 
 class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -51,10 +53,12 @@ class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Attributes:
         level: the rules by which entries are applied from this one on.
         date_ms: the date, in milliseconds since 1970. Keys expire by it.
+        draft: the number of the level's draft; `encode_level` stores that of this release.
     """
 
     level: int
     date_ms: int
+    draft: int = 0
 
 
 class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -19,6 +19,7 @@ from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.sessions import SessionTable
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
+from quorate.wire.announcement import LEVELS, describe_rules
 
 QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
@@ -32,7 +33,12 @@ _level_decoder = msgspec.msgpack.Decoder(LevelChange)
 
 def encode_level(change: LevelChange) -> bytes:
     """Encodes the data of an entry that sets the level."""
-    return _encoder.encode(change)
+    return _encoder.encode((change.level, change.date_ms, *_stored_draft(change.level)))
+
+
+def _stored_draft(level: int) -> tuple[int, ...]:
+    draft = LEVELS.draft_of(level)
+    return (draft,) if draft else ()
 
 
 def decode_level(data: bytes) -> LevelChange:
@@ -75,12 +81,21 @@ def _assemble(
 
 
 class UnknownLevelError(Exception):
-    """The data needs a later release."""
+    """The data needs another release."""
 
-    def __init__(self, level: int, latest: int) -> None:
-        super().__init__(
+
+def check_level(level: int, draft: int, *, latest: int) -> None:
+    """Raises `UnknownLevelError` unless a server with this latest level has the data's rules."""
+    if level > latest:
+        raise UnknownLevelError(
             f"the cluster has level {level}, and this server knows none after {latest}: start it "
             "with the release that its data was written with, or a later one"
+        )
+    if draft != LEVELS.draft_of(level):
+        raise UnknownLevelError(
+            f"the data has {describe_rules(level, draft)}, and this release knows "
+            f"{describe_rules(level, LEVELS.draft_of(level))}: use the release that wrote it. "
+            "`quorate export` of that release and `quorate import` move the keys to a new cluster"
         )
 
 
@@ -194,10 +209,9 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         if entry.kind != EntryKind.DATA:
             self._date_offset_ms = self._date_offset_from(entry)
             if entry.kind == EntryKind.LEVEL:
-                level = decode_level(entry.data).level
-                if level > self.latest_level:
-                    raise UnknownLevelError(level, self.latest_level)
-                self._level = level
+                change = decode_level(entry.data)
+                check_level(change.level, change.draft, latest=self.latest_level)
+                self._level = change.level
             self._enter(entry.index)
             return ()
         self._enter(entry.index)
@@ -315,11 +329,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def _head(self) -> tuple[int, ...]:
         """The fields of a `SectionHead` that are stored."""
         head = (self._last_applied, self._last_applied_term, self._time_ms)
-        return head if self._level == 1 else (*head, self._level, self._date_offset_ms)
+        if self._level == 1:
+            return head
+        return (*head, self._level, self._date_offset_ms, *_stored_draft(self._level))
 
     def _begin_restoring(self, head: SectionHead) -> None:
-        if head.level > self.latest_level:
-            raise UnknownLevelError(head.level, self.latest_level)
+        check_level(head.level, head.draft, latest=self.latest_level)
         self._restored_head = head
         self._last_applied = head.last_applied
         self._last_applied_term = head.last_applied_term
