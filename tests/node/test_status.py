@@ -85,6 +85,7 @@ def test_the_status_of_each_node(cluster):
             "tls_mode": "off",
             "certificates": [],
             "archive": None,
+            "refusals": [],
             "id": server.me,
             "role": "leader" if server is leader else "follower",
             "term": 1,

@@ -98,20 +98,39 @@ class Slot:
                 return
         self.words = words if size <= _MAX_KEPT_BYTES else shown_words(words)
 
+    def command_names(self) -> str:
+        """Returns the name of its command, or the first few names of its commands."""
+        commands = [self.command, *(self.other_commands or [])]
+        return "/".join(list({each.name: None for each in commands if each is not None})[:4])
+
 
 class Answers:
-    """Collects the slots of all connections whose replies can be sent, for the `Meter`."""
+    """Collects the slots of all connections whose replies can be sent, for the `Meter`.
+
+    Attributes:
+        refused: for each reply with errors at limits: its client, its command, and these limits.
+    """
 
     def __init__(self) -> None:
         self.errors = ErrorCounts()
         self.slots: list[Slot] = []
+        self.refused: list[tuple[Connection, str, list[str]]] = []
 
     def add(self, slot: Slot, reply: bytes) -> None:
-        self.errors.look_at(reply, slot.requests)
+        if slot.kind is not Immediate:
+            limits = self.errors.look_at(reply, slot.requests, is_read=slot.kind is Read)
+            if limits:
+                self.refused.append((slot.connection, slot.command_names(), limits))
         if slot.read is not None:
             slot.reply = b""  # may be large, and the connection has it
         if slot.command is not None:
             self.slots.append(slot)
+
+    def add_immediate(self, connection: "Connection", reply: bytes, name: bytes) -> None:
+        """Looks at the reply that a connection's present request gets at once."""
+        limits = self.errors.look_at(reply, 1)
+        if limits:
+            self.refused.append((connection, name.lower().decode("latin-1"), limits))
 
 
 class Connection:
@@ -395,15 +414,18 @@ class Connection:
         self.pending_bytes -= slot.size
         self._add_reply(len(slot.reply))
 
-    def answer(self, reply: bytes) -> None:
-        """Answers the present request at once, after the replies to all earlier ones."""
+    def answer(self, reply: bytes, name: bytes = b"") -> None:
+        """Answers the present request at once, after the replies to all earlier ones.
+
+        The `name` of its command is for the node's log, in case a limit has refused it.
+        """
         if self.state.muted_requests:
             return
         self._add_reply(len(reply))
+        self._answers.add_immediate(self, reply, name)
         if not self._slots:
             self._output.append(reply)
             self._unblock(len(reply))
-            self._answers.errors.look_at(reply, 1)
             return
         slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0)
         slot.reply = reply

@@ -15,7 +15,7 @@ from quorate.node.audit import audit_lines
 from quorate.node.backups import Backups
 from quorate.node.batches import parse_batch
 from quorate.node.client_memory import ClientMemory
-from quorate.node.commands import Parser, find_command
+from quorate.node.commands import COMMANDS, Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.debug import debug_subcommand, describe_state, parse_sleep_us
@@ -109,7 +109,8 @@ class Dispatcher:
             try:
                 self._read_request(connection, words, now)
             except CommandError as error:
-                connection.answer(encode_error(error.code, error.text))
+                name = words[0] if words[0] in COMMANDS else b""
+                connection.answer(encode_error(error.code, error.text), name)
                 self._guard.count_refusal(connection, now)
             else:
                 if connection.hold:

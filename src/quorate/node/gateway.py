@@ -385,6 +385,7 @@ class Gateway:
             return now
         due = earliest(self._memory.deadline(), self._pending.deadline(now))
         due = earliest(due, self._backups.deadline)
+        due = earliest(due, self.meter.refusals.deadline)
         return earliest(due, self._holds.deadline())
 
     @property

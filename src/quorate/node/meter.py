@@ -8,11 +8,13 @@ one reading of its clock. That reading comes after the turn, so it includes the 
 from typing import Final
 
 from quorate.kv.definition import Command
+from quorate.node.audit import describe_client
 from quorate.node.commands import COMMANDS
 from quorate.node.connection import Answers, Slot
 from quorate.node.histogram import Histogram
 from quorate.node.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitors import Monitors
+from quorate.node.ready import GatewayReady
 from quorate.node.refusals import Refusals
 from quorate.node.slow_log import SlowLog
 from quorate.raft.ready import LogWrite
@@ -114,6 +116,17 @@ class Meter:
         self._durations = [None] * len(COMMANDS)
         self.answers.errors.reset()
         self.refusals.reset()
+
+    def count_refusals(self, ready: GatewayReady, now: int) -> None:
+        """Takes in the refusals of a turn, and gives the driver the lines that are due."""
+        if self.answers.refused:
+            for connection, command, limits in self.answers.refused:
+                client = describe_client(connection)
+                self.refusals.add(limits, command=command, client=client, now=now)
+            self.answers.refused.clear()
+        deadline = self.refusals.deadline
+        if deadline is not None and deadline <= now:
+            ready.audit = (*ready.audit, *self.refusals.take_lines(now))
 
     # ------------------------------------------------------------------ the log and Raft
 

@@ -121,6 +121,7 @@ class Node:
         )
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
+        self.overview.list_refusals = self.meter.refusals.list_recent
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -255,6 +256,7 @@ class Node:
             if not (has_reads or replica.has_outcomes):
                 break
         gateway.end_turn(clients)
+        self.meter.count_refusals(clients, now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
         return NodeReady(replica.take_ready(now), clients)

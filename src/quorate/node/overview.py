@@ -10,6 +10,7 @@ from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.levels import ClusterLevel
+from quorate.node.refusals import RefusalStatus
 from quorate.node.status import (
     ArchiveStatus,
     LinkStatus,
@@ -54,6 +55,7 @@ class Overview:
     Attributes:
         info: see above.
         describe_archive: set by the runtime of a node that has one.
+        list_refusals: set by the node.
     """
 
     def __init__(
@@ -67,6 +69,7 @@ class Overview:
         self._level = level
         self.info = info
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
+        self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
         self._replica = replica
         self._raft = replica.raft
         self._election_timeout_us = election_timeout_us
@@ -169,6 +172,7 @@ class Overview:
             tls_mode=info.tls_mode,
             certificates=info.list_certificates(),
             archive=self.describe_archive(),
+            refusals=self.list_refusals(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

@@ -205,6 +205,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self, entry: Entry, reads: ReadsBeforeWrites[QueryT, ResultT] | None
     ) -> tuple[OperationResult, ...]:
         self._time_ms = entry.time_ms
+        self._sessions.begin_entry(entry.index)
         self._sessions.expire(entry.time_ms)
         if entry.kind != EntryKind.DATA:
             self._date_offset_ms = self._date_offset_from(entry)
