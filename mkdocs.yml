@@ -40,6 +40,7 @@ nav:
       - Upgrades: upgrade.md
       - Backup and restore: backup.md
       - Disaster recovery: disaster.md
+      - A command that stops the nodes: failing-command.md
       - Moving in: import.md
       - Export and file formats: export.md
   - Reference:

@@ -244,6 +244,7 @@ class Server:
             ),
             raft_state_bytes=self.disk.size,
             users=self.disk.store.users,
+            timer=self._cluster.timer,
         )
         for other in self._cluster.up:
             if other is not self and (self.me, other.me) not in self._cluster.cut:
@@ -426,6 +427,7 @@ class Cluster:
         levels: that all nodes know.
         admin_password: with which all nodes start.
         memories: what the nodes may use, by id; unknown by default.
+        timer: ends the slices of long commands; without one, they do not pause.
     """
 
     def __init__(
@@ -440,8 +442,10 @@ class Cluster:
         levels=LEVELS,
         admin_password=None,
         memories=None,
+        timer=None,
     ):
         self.memories = memories or {}
+        self.timer = timer
         self.rng = random.Random(seed)
         self.node_settings = NodeSettings(
             raft=settings or Settings(),
@@ -535,6 +539,17 @@ class Cluster:
             if not (moved or packets):
                 return
         raise AssertionError("the cluster does not come to rest")
+
+    def step(self, microseconds=0):
+        """Lets time pass, and then runs one turn of each server and delivers its messages."""
+        self.now += microseconds
+        for server in self.up:
+            server.wake()
+        self.collect()
+        packets, self.network = self.network, []
+        for packet in packets:
+            if (packet.sender, packet.to) not in self.cut:
+                self.hand_over(packet)
 
     def take_held(self):
         """Removes and returns the packets that were held back."""

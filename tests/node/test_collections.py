@@ -1,10 +1,8 @@
-"""What collections ask of a node: a limit on memory, and turns for reads that take long."""
+"""What collections ask of a node: limits on the memory of data and of replies."""
 
 import pytest
 from tests.node.cluster import SECOND, encode
 from tests.node.test_users import Talk, hold_back, restart
-
-from quorate.node.read_pace import STEPS_PER_TURN
 
 
 def test_maxmemory_refuses_writes_that_add_data(cluster):
@@ -79,20 +77,6 @@ def test_sets_beside_local_commands_in_a_transaction(cluster):
     talk.send("EXEC")
     cluster.settle()
     assert talk.client.take() == b"*4\r\n:2\r\n~2\r\n$1\r\na\r\n$1\r\nb\r\n_\r\n,1.5\r\n"
-
-
-def test_long_reads_take_turns(cluster):
-    greedy, modest = Talk(cluster, cluster.leader), Talk(cluster, cluster.leader)
-    greedy("RPUSH list" + " x" * (STEPS_PER_TURN // 2))
-    greedy.send(*["LRANGE list 0 -1"] * 5)
-    modest.send("LRANGE list 0 0")
-    while not modest.replies():
-        cluster.collect()
-        while cluster.network:
-            cluster.hand_over(cluster.network.pop(0))
-    assert len(greedy.replies()) <= 2
-    cluster.settle()
-    assert cluster.leader.largest_turn < 1.1 * len(b"$1\r\nx\r\n") * STEPS_PER_TURN // 2
 
 
 @pytest.mark.parametrize(

@@ -126,22 +126,6 @@ def test_old_values_in_replies_are_bounded(is_once):
     assert max(sizes) <= limits.connection_pending_bytes + 31_000
 
 
-def test_one_slow_read_in_a_turn(cluster):
-    """Others are served between them."""
-    server = cluster.leader
-    clients = [server.connect() for _ in range(3)]
-    clients[0].send("SET", "k" * 1000, "v")
-    cluster.settle()
-    clients[0].take()
-    server.largest_turn = 0
-    for client in clients:
-        for command in [("KEYS", "*"), ("KEYS", "k*"), ("SET", "l", "v"), ("KEYS", "*k")]:
-            client.send(*command)
-    cluster.settle()
-    assert [len(client.take_replies()) for client in clients] == [4, 4, 4]
-    assert server.largest_turn < 2000
-
-
 keys = st.sampled_from(["a", "b", "c"])
 commands = st.lists(
     st.one_of(

@@ -36,11 +36,13 @@ from quorate.node.ready import GatewayReady
 from quorate.node.status import Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Completed, Interrupted, NotProposed, ReadReady
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
-from quorate.replica.settings import SessionLimits
+from quorate.replica.settings import SessionLimits, SnapshotSettings
+from quorate.replica.snapshot_taker import SnapshotTaker
 
 pytestmark = pytest.mark.interpreted
 
@@ -67,6 +69,11 @@ class Replica:
         self.world = world
         self.state = world.state
         self.raft = None  # only logins ask it
+        self.moved_at = None
+        self.jobs = Jobs(None, SnapshotTaker(SnapshotSettings()))
+
+    def is_working(self, _now):
+        return False
 
     def submit(self, ticket, operation):
         self.world.under_way.append((ticket, operation))

@@ -25,7 +25,7 @@ def indices(delivery, commit_index):
 
 
 def test_entries_come_in_portions():
-    delivery = Delivery(log_after(10), max_bytes=2 * ENTRY_HEADER_BYTES)
+    delivery = Delivery(log_after(10), max_bytes=2 * ENTRY_HEADER_BYTES, max_waiting_bytes=1_000)
     assert not delivery.is_due(10)
     assert delivery.is_due(13)
     assert [indices(delivery, 13) for _ in range(3)] == [[11, 12], [13], []]
@@ -33,7 +33,7 @@ def test_entries_come_in_portions():
 
 
 def test_entries_wait_for_restore():
-    delivery = Delivery(log_after(10), max_bytes=1000)
+    delivery = Delivery(log_after(10), max_bytes=1000, max_waiting_bytes=1_000)
     delivery.install(metadata(12))
     assert delivery.take_snapshot() == metadata(12)
     assert delivery.take_snapshot() is None
@@ -46,7 +46,7 @@ def test_entries_wait_for_restore():
 
 
 def test_newer_snapshot_counts():
-    delivery = Delivery(log_after(10), max_bytes=1000)
+    delivery = Delivery(log_after(10), max_bytes=1000, max_waiting_bytes=1_000)
     delivery.install(metadata(11))
     delivery.install(metadata(13))
     assert delivery.take_snapshot() == metadata(13)
@@ -57,7 +57,7 @@ def test_newer_snapshot_counts():
 
 
 def test_older_snapshot_is_asserted():
-    delivery = Delivery(log_after(10), max_bytes=1000)
+    delivery = Delivery(log_after(10), max_bytes=1000, max_waiting_bytes=1_000)
     delivery.take_entries(13)
     with pytest.raises(AssertionError):
         delivery.install(metadata(12))

@@ -141,6 +141,7 @@ class Connection:
         addresses: of the client, and the one that it has connected to.
         opened_at: when it connected, in microseconds.
         active_at: when it last sent something.
+        served_at: when a write of it last succeeded while the node was busy with long commands.
         command: the name of its last command.
         state: what earlier commands have set for later ones.
         parser: of the client's bytes.
@@ -192,6 +193,7 @@ class Connection:
         "received",
         "reserved_bytes",
         "running",
+        "served_at",
         "state",
         "unread",
         "written_bytes",
@@ -209,6 +211,7 @@ class Connection:
         self.id = connection_id
         self.addresses = addresses
         self.opened_at = self.active_at = now
+        self.served_at: int | None = None
         self.command = ""
         self.state = ConnectionState()
         self.parser = RequestParser(limits.request)

@@ -1,13 +1,12 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
 from collections.abc import Callable
-from typing import cast
 
 import msgspec
 
 from quorate.clerk.addresses import parse_address
-from quorate.kv.keys import INTERNAL
-from quorate.kv.query import Query
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Figures, Query
 from quorate.kv.replies import Reply
 from quorate.node.levels import ClusterLevel
 from quorate.node.refusals import RefusalStatus
@@ -21,9 +20,6 @@ from quorate.node.status import (
 )
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
-
-_MEMORY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
-_KEYSPACE = Query(INTERNAL.commands[b"KEYSPACE"], [b"KEYSPACE"])
 
 
 class NodeView(msgspec.Struct, frozen=True):
@@ -116,14 +112,17 @@ class Overview:
     # ------------------------------------------------------------------ status
 
     @property
-    def memory(self) -> tuple[int, int]:
-        """The computed memory of all keys, and its limit."""
-        return cast(tuple[int, int], self._replica.query(_MEMORY))
+    def figures(self) -> Figures:
+        """Those of the data as of the last entry that has ended."""
+        state = self._replica.state
+        assert isinstance(state.machine, KeyValueMachine)
+        return state.machine.figures(is_entry_open=state.is_entry_open)
 
     def view(self, connections: int) -> NodeView:
         """Describes the node as it is now."""
-        databases = cast(list[tuple[int, int, int]], self._replica.query(_KEYSPACE))
-        return NodeView(self.status(connections), databases, *self.memory)
+        figures = self.figures
+        status = self.status(connections)
+        return NodeView(status, figures.databases, figures.data_bytes, figures.max_memory)
 
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""
@@ -178,6 +177,8 @@ class Overview:
             election_timeout_ms=self._election_timeout_us // 1000,
             level=self._level.present,
             latest_level=self._level.offered,
+            draft_level=self._level.levels.highest if self._level.levels.draft else 0,
+            draft=self._level.levels.draft,
         )
 
     def _members(self) -> tuple[MemberStatus, ...]:

@@ -3,6 +3,9 @@
 Each request that needs other servers passes through here: a `Slot` keeps its place in the order of
 replies; it begins at once or waits in its connection's backlog; the replica reports its outcome;
 and after `command_timeout_us` without an outcome it is answered with an error.
+
+While long commands keep the node busy, requests just wait. Only a plain write does not wait for
+longer than half as long again: after 5 s of silence redis-py sends it a second time.
 """
 
 from collections import OrderedDict
@@ -90,6 +93,8 @@ class PendingRequests:
         self._is_leaving = False
         self._refusal: bytes | None = None
         self._finishes_begun = False
+        self._busy_at: int | None = None  # when long commands last kept the node busy
+        self._is_busy = False
 
     @property
     def is_empty(self) -> bool:
@@ -329,6 +334,10 @@ class PendingRequests:
         for slot in settled:
             self._unanswered.pop(slot, None)
             self._memory.pending_bytes -= slot.size
+        if self._is_busy:
+            for slot in settled:
+                if slot.reply and not slot.reply.startswith(b"-"):
+                    slot.connection.served_at = self._busy_at
         if self.script_pace.running:
             for slot in settled:
                 self.script_pace.remove(slot)
@@ -362,6 +371,9 @@ class PendingRequests:
             is_hopeless: whether no request should wait any longer.
         """
         self._refusal, self._finishes_begun = refusal, finishes_begun
+        self._is_busy = self._replica.is_working(now)
+        if self._is_busy:
+            self._busy_at = now
         if refusal is not None and not finishes_begun:
             self._abandon_all(write_refusal=refusal, read_refusal=refusal)
         elif refusal is None and is_hopeless:
@@ -380,11 +392,18 @@ class PendingRequests:
         """Returns when a request times out or has to be repeated."""
         if self._refusal is not None and any(map(self._is_refused, self._unanswered.values())):
             return now  # they began after the others were refused
-        due = next(iter(self._unanswered)).deadline if self._unanswered else None
+        due = self._due(next(iter(self._unanswered))) if self._unanswered else None
         if self._can_submit:
             due = earliest(due, self._own_session.deadline())
             due = earliest(due, self._calls.deadline())
         return due
+
+    def _due(self, slot: Slot) -> int:
+        """Returns when a request times out: later if the node has been busy since it began."""
+        timeout_us, busy_at = self._limits.command_timeout_us, self._busy_at
+        if busy_at is None or busy_at < slot.deadline - timeout_us or self._is_leaving:
+            return slot.deadline
+        return slot.deadline + timeout_us // 2
 
     def _abandon_due(self, now: int) -> None:
         """Abandons the requests that have timed out.
@@ -396,7 +415,7 @@ class PendingRequests:
         timeout_us = self._limits.command_timeout_us
         while self._unanswered:
             slot, pending = next(iter(self._unanswered.items()))
-            if slot.deadline > now:
+            if self._due(slot) > now:
                 return
             connection = slot.connection
             if (pending is None or self._makes_progress(slot, now)) and not self._is_leaving:
@@ -416,10 +435,15 @@ class PendingRequests:
             )
 
     def _makes_progress(self, slot: Slot, now: int) -> bool:
-        """Whether large data is on its way that this request may be part of, or wait for."""
+        """Whether a request waits for long commands, or for large data that is on its way."""
+        timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
+        served_at = slot.connection.served_at
+        if self._is_busy and (
+            slot.kind is not Write or (served_at is not None and now < served_at + timeout_us)
+        ):
+            return True
         if not self.is_patient:
             return False
-        timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
         if self._replica.raft.handles_large_entry:
             return True
         if moved_at is not None and now < moved_at + timeout_us:

@@ -32,6 +32,7 @@ class ReadQueue:
         self._long: dict[int, Connection] = {}
         self._running: Slot | None = None
         self._reply = b""
+        self._last_served = 0  # the connection of the last long read
 
     @property
     def is_empty(self) -> bool:
@@ -52,7 +53,7 @@ class ReadQueue:
             if slot is not self._running:
                 self._long[connection.id] = connection
             return False
-        self._running = slot
+        self._running, self._last_served = slot, connection.id
         self._jobs.read(self._execute_running, now)
         if self._jobs.is_busy:
             return False
@@ -71,6 +72,8 @@ class ReadQueue:
                 slot.connection.settle(slot)
                 self._active[slot.connection.id] = slot.connection
         ordered = self._quick | self._long | self._active
+        if self._last_served in ordered:
+            ordered[self._last_served] = ordered.pop(self._last_served)
         self._quick, self._long = {}, {}
         self._active.clear()
         self._active.update(ordered)

@@ -1,6 +1,10 @@
 """The only clock of a running server."""
 
 import time
+from typing import Final
+
+SLICE_US: Final = 4_000
+"""How long a command runs before the node attends to Raft and its other clients."""
 
 
 def monotonic_us() -> int:
@@ -11,3 +15,16 @@ def monotonic_us() -> int:
 def wall_clock_ms() -> int:
     """Returns what this machine's clock shows, in milliseconds since 1970."""
     return time.time_ns() // 1_000_000
+
+
+class SliceClock:
+    """Ends the slices of long commands by the clock; see `quorate.slices`."""
+
+    def __init__(self) -> None:
+        self._ends_at = 0
+
+    def begin(self) -> None:
+        self._ends_at = monotonic_us() + SLICE_US
+
+    def is_over(self) -> bool:
+        return monotonic_us() >= self._ends_at

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 
 from quorate.node.status import NodeStatus
+from quorate.runtime.clock import monotonic_us
 from quorate.runtime.web.messages import HttpError
 from quorate.runtime.web.node_client import NodeClient
 from quorate.runtime.web.visit import RunningNode
@@ -13,14 +14,19 @@ READY_TIMEOUT_S = 0.8
 
 
 async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
-    """Makes a linearizable read; returns None if it succeeds."""
+    """Makes a linearizable read; returns None if it succeeds, or only waits for a long command."""
     if reason := _known_obstacle(running.node.status()):
         return reason
+    replica = running.node.replica
+    if replica.is_working(monotonic_us()):
+        return None
     with contextlib.closing(NodeClient(running.clients, addresses)) as client:
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
                 await client.confirm_read()
         except TimeoutError:
+            if replica.is_working(monotonic_us()):
+                return None
             return "no majority has confirmed a read in time, or the node is catching up"
         except HttpError as error:
             return f"a read was refused: {str(error).partition(' ')[0]}"  # no login: no addresses

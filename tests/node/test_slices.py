@@ -1,0 +1,243 @@
+"""Raft keeps time while a command runs, and nothing else enters the state meanwhile.
+
+Here each pause point ends a slice, and a test decides how much time a turn takes.
+"""
+
+import pytest
+from tests.node.cluster import SECOND, Cluster, encode
+from tests.slice_timers import EveryPausePoint
+
+from quorate.raft.settings import Settings
+from quorate.replica.settings import SnapshotSettings
+
+TURN_US = 20_000
+MEMBERS = 6_000
+
+
+def long_write(rounds=60):
+    """Sets `a` at its beginning and `b` at its end, and pauses at least once in each round."""
+    rounds = [("SUNIONSTORE", "copy", "set")] * rounds
+    calls = [("SET", "a", 1), *rounds, ("SET", "b", 1)]
+    return encode("QUORATE.EXEC", 0, *[word for call in calls for word in (len(call), *call)])
+
+
+def started(**options):
+    cluster = Cluster(timer=EveryPausePoint(), **options)
+    cluster.run_until_led()
+    cluster.leader.connect().send("SADD", "set", *range(1_000))
+    cluster.leader.connect().send("RPUSH", "list", *["x"] * MEMBERS)
+    cluster.run(SECOND // 5)
+    return cluster
+
+
+@pytest.fixture
+def cluster():
+    return started()
+
+
+def sending(server, data):
+    client = server.connect()
+    client.send_raw(data)
+    return client
+
+
+def step_until(cluster, condition, turn_us=TURN_US):
+    for _ in range(10_000):
+        if condition():
+            return
+        cluster.step(turn_us)
+    raise AssertionError("it does not happen")
+
+
+def is_busy(server):
+    return server.node.replica.jobs.is_busy
+
+
+def await_replies(cluster, client, count=1, turn_us=TURN_US):
+    replies = []
+    step_until(
+        cluster, lambda: replies.extend(client.take_replies()) or replies[count - 1 :], turn_us
+    )
+    return replies
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_long_write_costs_no_election_and_is_in_the_log_once(cluster, role):
+    leader, began = cluster.leader, cluster.now
+    term, last_index = leader.node.raft.current_term, leader.node.raft.last_index
+    client = sending(leader if role == "leader" else cluster.followers[0], long_write())
+    (reply,) = await_replies(cluster, client)
+    assert reply[-1] == b"OK"
+    assert cluster.now - began > SECOND
+    assert {server.node.raft.current_term for server in cluster.up} == {term}
+    assert leader.node.raft.last_index == last_index + 1
+
+
+def test_open_entry_is_not_seen(cluster):
+    leader = cluster.leader
+    applied, keys = leader.node.state.last_applied, leader.node.overview.figures.databases[0][0]
+    sending(leader, long_write())
+    step_until(cluster, lambda: is_busy(leader))
+    reader = sending(leader, encode("MGET", "a", "b"))
+    prober = sending(leader, encode("PING") + encode("INFO", "keyspace"))
+    pong, info = await_replies(cluster, prober, 2)
+    assert is_busy(leader)
+    assert pong == b"PONG"
+    assert b"db0:keys=%d," % keys in info
+    assert leader.node.status().last_applied == applied
+    assert await_replies(cluster, reader) == [[b"1", b"1"]]
+
+
+def test_writes_that_ask_for_lengths_wait_in_order(cluster):
+    leader = cluster.leader
+    sending(leader, long_write())
+    step_until(cluster, lambda: is_busy(leader))
+    client = sending(leader, (encode("GET", "b") + encode("GETSET", "b", 2)) * 2)
+    assert await_replies(cluster, client, 4) == [b"1", b"1", b"2", b"2"]
+
+
+def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cluster):
+    leader = cluster.leader
+    sending(leader, long_write(300))
+    step_until(cluster, lambda: is_busy(leader))
+    began = cluster.now
+    reader, writer = sending(leader, encode("GET", "b")), sending(leader, encode("SET", "c", 1))
+    (reply,) = await_replies(cluster, writer)
+    assert str(reply).startswith("UNKNOWN")
+    assert 4 * SECOND < cluster.now - began < 5 * SECOND
+    assert leader.node.replica.is_working(cluster.now)
+    assert await_replies(cluster, reader, turn_us=1_000) == [b"1"]
+
+
+def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
+    follower = cluster.followers[0]
+    sending(cluster.leader, long_write(300))
+    step_until(cluster, lambda: is_busy(follower))
+    for other in cluster.up:
+        cluster.cut |= {(other.me, follower.me), (follower.me, other.me)}
+    (reply,) = await_replies(cluster, sending(follower, encode("GET", "b")))
+    assert str(reply).startswith("UNAVAILABLE")
+    assert not follower.node.replica.is_working(cluster.now)
+
+
+def test_long_reads_quick_reads_and_writes_take_turns(cluster):
+    leader = cluster.leader
+    greedy = sending(leader, encode("LRANGE", "list", 0, -1) * 20)
+    step_until(cluster, lambda: is_busy(leader), 100)
+    others = [("LRANGE", "list", 0, 0), ("LLEN", "list"), ("INCR", "n")]
+    clients = [sending(leader, encode(*words)) for words in others]
+    replies = [await_replies(cluster, client, turn_us=100) for client in clients]
+    assert replies == [[[b"x"]], [MEMBERS], [1]]
+    served = greedy.take_replies()
+    assert len(served) <= 2
+    cluster.settle()
+    assert served + greedy.take_replies() == [[b"x"] * MEMBERS] * 20
+
+
+def test_client_leaves_during_its_long_read(cluster):
+    leader = cluster.leader
+    client = sending(leader, encode("LRANGE", "list", 0, -1))
+    step_until(cluster, lambda: is_busy(leader))
+    client.close()
+    assert await_replies(cluster, sending(leader, encode("LLEN", "list"))) == [MEMBERS]
+    cluster.settle()
+    assert leader.node.gateway.is_idle
+
+
+def test_large_reply_to_a_write_is_encoded_over_several_turns(cluster):
+    leader = cluster.leader
+    applied = leader.node.state.last_applied
+    client = sending(leader, encode("LPOP", "list", MEMBERS) + encode("LLEN", "list"))
+    step_until(cluster, lambda: leader.node.state.last_applied > applied)
+    assert await_replies(cluster, sending(leader, encode("PING"))) == [b"PONG"]
+    assert not client.take_replies()
+    assert await_replies(cluster, client, 2) == [[b"x"] * MEMBERS, 0]
+
+
+def test_stop_drops_the_open_entry(cluster):
+    leader = cluster.leader
+    applied = leader.node.state.last_applied
+    sending(leader, long_write())
+    step_until(cluster, lambda: is_busy(leader))
+    leader.node.stop()
+    assert leader.node.state.last_applied == applied
+
+
+def test_work_causes_a_snapshot():
+    cluster = started(snapshots=SnapshotSettings(max_work_steps=500_000))
+    assert {server.node.raft.snapshot.index for server in cluster.up} == {0}
+    sending(cluster.leader, long_write(100))
+    cluster.run(SECOND)
+    last_index = cluster.leader.node.raft.last_index
+    assert {server.node.raft.snapshot.index for server in cluster.up} == {last_index}
+
+
+class Switch(EveryPausePoint):
+    """Ends slices only on the server that it is set for."""
+
+    is_on = False
+
+    def is_over(self):
+        return self.is_on
+
+
+def with_slow_follower(cluster):
+    """Returns a follower that is busy with a long write, which the others have finished."""
+    slow = cluster.followers[0]
+    turn = slow.turn
+
+    def slow_turn():
+        cluster.timer.is_on = True
+        packets = turn()
+        cluster.timer.is_on = False
+        return packets
+
+    slow.turn = slow_turn
+    await_replies(cluster, sending(cluster.leader, long_write(300)))
+    step_until(cluster, lambda: is_busy(slow))
+    return slow
+
+
+def write_for_a_second(cluster):
+    end = cluster.now + SECOND
+    while cluster.now < end:
+        await_replies(cluster, sending(cluster.leader, encode("SET", "k", "x" * 1_000)))
+
+
+def switched(**options):
+    cluster = Cluster(timer=Switch(), **options)
+    cluster.run_until_led()
+    await_replies(cluster, sending(cluster.leader, encode("SADD", "set", *range(1_000))))
+    return cluster
+
+
+def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
+    cluster = switched(settings=Settings(max_unapplied_bytes=2_000))
+    slow = with_slow_follower(cluster)
+    write_for_a_second(cluster)
+    raft, leading = slow.node.raft, cluster.leader.node.raft
+    assert raft.last_index - slow.node.state.last_applied < 8
+    assert raft.last_index < leading.last_index - 4
+    assert leading.followers[slow.me].is_in_touch
+    cluster.run(2 * SECOND)
+    assert slow.node.state.digest() == cluster.leader.node.state.digest()
+
+
+def test_leadership_goes_to_the_follower_that_has_applied_its_log():
+    cluster = switched()
+    slow = with_slow_follower(cluster)
+    write_for_a_second(cluster)
+    assert slow.node.raft.last_index == cluster.leader.node.raft.last_index
+    assert cluster.leader.node.replica.successor(cluster.now) == cluster.followers[1].me
+
+
+def test_one_long_read_in_a_slice_that_is_over(cluster):
+    """Others are served between them."""
+    server = cluster.leader
+    await_replies(cluster, sending(server, encode("SET", "k" * 1000, "v")))
+    server.largest_turn = 0
+    commands = [("KEYS", "*"), ("KEYS", "k*"), ("SET", "l", "v"), ("KEYS", "*k")]
+    clients = [sending(server, b"".join(encode(*words) for words in commands)) for _ in range(3)]
+    cluster.settle()
+    assert [len(client.take_replies()) for client in clients] == [4, 4, 4]
+    assert server.largest_turn < 2000
