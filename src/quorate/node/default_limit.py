@@ -6,6 +6,7 @@ the cluster: every other one needs a session, and the leader opens its own befor
 
 from collections.abc import Callable
 
+from quorate.kv.query import Figures
 from quorate.kv.requests import ProposeMaxMemory, encode_request
 from quorate.kv.work import WORK_LEVEL
 from quorate.node.connection import Slot
@@ -27,7 +28,7 @@ class DefaultLimit:
         identity: of the data directory.
         settings: of this node.
         memory_bytes: what its process may use; 0 if that is not known.
-        measure: returns the computed memory of the data, and the limit on it.
+        measure: describes the data.
 
     Attributes:
         is_settled: whether `advance` has nothing to do; read-only.
@@ -41,7 +42,7 @@ class DefaultLimit:
         settings: NodeSettings,
         *,
         memory_bytes: int,
-        measure: Callable[[], tuple[int, int]],
+        measure: Callable[[], Figures],
     ) -> None:
         self._raft = raft
         self._gateway = gateway
@@ -105,11 +106,11 @@ class DefaultLimit:
         return raft.log_start.index == 0 and not any(map(has_writes, log))
 
     def _may_limit_restored(self) -> bool:
-        return not self._measure()[1] and self._has_room()
+        return not self._measure().max_memory and self._has_room()
 
     def _has_room(self) -> bool:
         """Whether the data could still grow by a quarter below the limit."""
-        return self._measure()[0] * 5 // 4 <= self._safe_limit
+        return self._measure().data_bytes * 5 // 4 <= self._safe_limit
 
     @property
     def _safe_limit(self) -> int:

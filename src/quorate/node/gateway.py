@@ -269,6 +269,10 @@ class Gateway:
         self._pending.begin_chunk()
         self._pending.add(connection, request, size=size, now=now)
 
+    def write_first(self, command: bytes, now: int) -> Slot:
+        """Takes in a write of the node itself, ahead of the writes that wait to be submitted."""
+        return self._pending.add_first(command, now)
+
     # ------------------------------------------------------------------ the driver's turn
 
     def begin_turn(self) -> None:

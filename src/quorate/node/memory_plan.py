@@ -68,6 +68,7 @@ class MemoryPlan:
                 raft,
                 max_append_bytes=min(raft.max_append_bytes, buffer // raft.max_appends_in_flight),
                 max_write_bytes=min(raft.max_write_bytes, buffer),
+                max_unapplied_bytes=min(raft.max_unapplied_bytes, 2 * buffer),
             ),
             replica=replace(
                 replica,
@@ -77,6 +78,7 @@ class MemoryPlan:
             snapshots=replace(
                 snapshots,
                 sending_factor=min(snapshots.sending_factor, max(2, longest_logs)),
+                max_growth_bytes=self.log_bytes,
                 # LEAD max_growth_bytes=self.log_bytes,
             ),
         )

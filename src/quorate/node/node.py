@@ -16,6 +16,7 @@ import msgspec
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.kv.users import Users
+from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
 from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
@@ -36,7 +37,7 @@ from quorate.raft.ready import DurableState
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
-from quorate.replica.settings import LARGE_REPLICA_LIMITS, ReplicaLimits
+from quorate.replica.settings import ReplicaLimits
 from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
@@ -103,7 +104,7 @@ class Node:
                 SessionTable(settings.sessions),
                 latest_level=settings.levels.highest,
             ),
-            ReplicaLimits() if settings.levels.highest == 1 else LARGE_REPLICA_LIMITS,
+            ReplicaLimits() if settings.levels.highest == 1 else settings.replica,
             snapshots=settings.snapshots.of_node(node),
             raft_state_bytes=raft_state_bytes,
             timer=timer,
@@ -147,6 +148,14 @@ class Node:
             timer,
         )
         self.gateway.level = self.level.for_clients
+        self._default_limit = DefaultLimit(
+            self.raft,
+            self.gateway,
+            identity,
+            settings,
+            memory_bytes=info.memory_bytes,
+            measure=lambda: self.overview.figures,
+        )
         if self.raft.current_term > 0:
             self.gateway.restarted(now)
         self._is_leaving = False
@@ -174,6 +183,7 @@ class Node:
         self.level.dates.read(hello.sender, hello.date_ms, now)
         self.level.dates.read(self.raft.me, date_ms, now)
         self.meter.set_date(date_ms, now)
+        self._default_limit.announced(hello.sender, hello.memory_bytes)
         self._compare_clocks(now)
 
     def _compare_clocks(self, now: int) -> None:
@@ -242,6 +252,8 @@ class Node:
                 gateway.take_reports(reports, now)
             if level_may_change:
                 gateway.level = self.level.for_clients
+            if not self._default_limit.is_settled:
+                self._default_limit.advance(now, last_applied=replica.state.last_applied)
             has_reads = gateway.advance(
                 clients,
                 now,

@@ -127,6 +127,7 @@ class Overview:
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""
         raft, info, taker = self._raft, self.info, self._replica.taker
+        figures = self.figures
         taking, receiving = taker.snapshot_under_way, raft.receiving
         return NodeStatus(
             id=raft.me,
@@ -175,6 +176,9 @@ class Overview:
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,
+            memory_bytes=info.memory_bytes,
+            data_bytes=figures.data_bytes,
+            max_memory=figures.max_memory,
             level=self._level.present,
             latest_level=self._level.offered,
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,

@@ -92,6 +92,10 @@ class OwnSession:
         """Queues writes of a connection."""
         self._queued.append(write)
 
+    def move_last_to_front(self) -> None:
+        """Lets the write that was just added overtake those that have no number yet."""
+        self._queued.rotate(1)
+
     # ------------------------------------------------------------------ submitting
 
     def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, Operation]]:

@@ -16,7 +16,7 @@ from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.node.calls import Calls, PendingCall
 from quorate.node.client_memory import ClientMemory
-from quorate.node.connection import Connection, Slot
+from quorate.node.connection import Answers, Connection, Slot
 from quorate.node.limits import NodeLimits
 from quorate.node.own_session import OwnSession
 from quorate.node.questions import Questions
@@ -138,6 +138,14 @@ class PendingRequests:
         else:
             self._unanswered[slot] = None
             connection.backlog.append((request, slot))
+        return slot
+
+    def add_first(self, command: bytes, now: int) -> Slot:
+        """Begins a write as that of a client that has disconnected, ahead of the queued ones."""
+        connection = Connection(0, self._limits, self._memory, Answers())
+        connection.is_gone = True
+        slot = self.add(connection, Write(command), size=0, now=now)
+        self._own_session.move_last_to_front()
         return slot
 
     @staticmethod

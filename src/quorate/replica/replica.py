@@ -175,7 +175,7 @@ class Replica(Generic[QueryT, ResultT]):
     @property
     def has_room(self) -> bool:
         """Whether more operations should be submitted now; see `Submissions.has_room`."""
-        return self._submissions.has_room
+        return self._submissions.has_room and not self.taker.is_behind
 
     @property
     def has_proposals(self) -> bool:

@@ -1,5 +1,7 @@
 """The limits and settings of a replica."""
 
+import sys
+
 import msgspec
 
 from quorate.raft.configuration import NodeId
@@ -79,6 +81,8 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             one that it replaced.
         sending_factor: raises the bound while a follower is brought up, because each new snapshot
             may leave it behind again. 1 does not wait for followers.
+        max_growth_bytes: what may be applied while a snapshot is taken, besides half of what the
+            snapshot has so far. Beyond it the snapshot comes first, and this server's writes wait.
     """
 
     max_raft_state: int = 64 * 1024 * 1024
@@ -87,6 +91,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     pause_us: int = 4_000
     retry_us: int = 10_000_000
     sending_factor: int = 8
+    max_growth_bytes: int = sys.maxsize
 
     @property
     def trailing_bytes(self) -> int:

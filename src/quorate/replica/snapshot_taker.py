@@ -15,6 +15,8 @@ from quorate.storage.snapshots import SnapshotPart
 
 MAX_HELD_UP_US = 10_000_000
 """When long commands have held up a snapshot for this time, it gets a fifth of the further time."""
+_HURRY_FACTOR = 8
+"""Parts are this much larger while the log grows too fast."""
 
 
 class SnapshotTaker:
@@ -145,6 +147,15 @@ class SnapshotTaker:
         """How many bytes of that snapshot were taken so far."""
         return 0 if self._walk is None else self._walk.bytes_taken
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the log has grown by more than is allowed since the present snapshot began."""
+        walk = self._walk
+        return (
+            walk is not None
+            and self._applied_bytes - walk.bytes_taken // 2 > self._settings.max_growth_bytes
+        )
+
     def take_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part if it is time for it; then call `written` or `failed`."""
         walk = self._walk
@@ -153,7 +164,8 @@ class SnapshotTaker:
         sections: list[bytes] = []
         size = 0
         is_last = False
-        while size < self._settings.part_bytes and not is_last:
+        part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if self.is_behind else 1)
+        while size < part_bytes and not is_last:
             section = self._next_section(walk)
             if section is None:
                 is_last = True
@@ -192,7 +204,8 @@ class SnapshotTaker:
             self.completed += 1
             self.has_priority_until = 0
             self.has_failed = False
-        self._not_before = now + (0 if self._walk is None else self._settings.pause_us)
+        pauses = self._walk is not None and not self.is_behind
+        self._not_before = now + (self._settings.pause_us if pauses else 0)
 
     def failed(self, now: int) -> None:
         """Takes in that there was no space. The old snapshot stays, and a new one follows later."""

@@ -30,7 +30,7 @@ from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.ask import AccessRefusedError
 from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
-from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
@@ -280,6 +280,7 @@ async def _run(
         raft_state_bytes=store.raft_state_bytes,
         info=info,
         users=store.users,
+        timer=SliceClock(),
     )
     del durable  # or its entries would stay in memory after a snapshot has replaced them
     _log_address_advice(config, info, node.raft.configuration)
