@@ -2,9 +2,13 @@
 
 import hashlib
 
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.lua.sandbox import Sandbox
+from quorate.kv.script_host import LEAST_SCRIPT_BYTES
 
-SANDBOX = Sandbox()
+SANDBOX, LEVEL_6_SANDBOX = Sandbox(LEVEL_7), Sandbox(LEVEL_6)
+MAX_STEPS = MAX_SCRIPT_STEPS * LEVEL_6.units_per_step // LEVEL_7.units_per_step
+"""As much work at level 7 as level 6 allows, so that endless scripts end soon."""
 
 
 class EchoHost:
@@ -12,6 +16,7 @@ class EchoHost:
 
     def __init__(self, **replies):
         self.steps = self.seed = 0
+        self.max_steps, self.max_bytes = MAX_STEPS, LEAST_SCRIPT_BYTES
         self.replies = {name.encode(): reply for name, reply in replies.items()}
         self.calls = []
         self.lines = []
@@ -30,7 +35,17 @@ class EchoHost:
         self.lines.append((level, text))
 
 
+class Level6Host(EchoHost):
+    def __init__(self, **replies):
+        super().__init__(**replies)
+        self.max_steps = MAX_SCRIPT_STEPS
+
+
 def run(script, *arguments, host=None, sandbox=None):
     source = script.encode()
     sha = hashlib.sha1(source).hexdigest().encode()
     return (sandbox or SANDBOX).run_script(source, sha, [], arguments, host or EchoHost())
+
+
+def run_at_level_6(script, *arguments, host=None):
+    return run(script, *arguments, host=host or Level6Host(), sandbox=LEVEL_6_SANDBOX)

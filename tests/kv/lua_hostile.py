@@ -1,6 +1,6 @@
 """Scripts that try to take much time or memory for few instructions."""
 
-from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_host import MAX_STEPS, EchoHost, run
 
 from quorate.kv.replies import ErrorReply, Shape, Shaped
 
@@ -23,8 +23,10 @@ _FULL = "for i = 1, 4096 do t[-i] = 1 end"
 _FILL = "local t = {} for i = 1, 16384 do t[i] = i end"
 
 
-def run_hostile(script, sandbox=None):
-    return run(script, *_ARGUMENTS, host=EchoHost(**_REPLIES), sandbox=sandbox)
+def run_hostile(script, sandbox=None, max_steps=MAX_STEPS):
+    host = EchoHost(**_REPLIES)
+    host.max_steps = max_steps
+    return run(script, *_ARGUMENTS, host=host, sandbox=sandbox)
 
 
 def _loop(body, before=""):

@@ -4,22 +4,22 @@ import resource
 import sys
 from pathlib import Path
 
-from tests.kv.lua_host import EchoHost, run
+from tests.kv.lua_host import EchoHost, Level6Host, run, run_at_level_6
 
 FUNCTIONS = f"""local function g() end
     local function f() local s = ('x'):rep(1e5) redis.call('limit') return s{"..s" * 99} end """
 LIMITS = resource.getrlimit(resource.RLIMIT_AS)
 
 
-class LimitingHost(EchoHost):
+class LimitingHost(Level6Host):
     def call(self, _):
         size = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
         resource.setrlimit(resource.RLIMIT_AS, (size + 4_000_000, LIMITS[1]))
 
 
-def show(script, host):
+def show(run_script, script, host):
     try:
-        outcome = run(script, host=host)
+        outcome = run_script(script, host=host)
     except (MemoryError, OSError) as error:
         outcome = type(error).__name__
     sys.stdout.write(f"{outcome}\n")
@@ -28,6 +28,8 @@ def show(script, host):
 if __name__ == "__main__":
     large = EchoHost(get=b"x" * 12_000_000)
     for catcher in sys.argv[1:]:
-        resource.setrlimit(resource.RLIMIT_AS, LIMITS)
-        show(FUNCTIONS + catcher, LimitingHost())
-    show("redis.call('get')", large)
+        for each in (run_at_level_6, run):
+            resource.setrlimit(resource.RLIMIT_AS, LIMITS)
+            show(each, FUNCTIONS + catcher, LimitingHost())
+    for each in (run_at_level_6, run):
+        show(each, "redis.call('get')", large)

@@ -6,17 +6,16 @@ import math
 import platform
 from itertools import pairwise
 from random import Random
-from types import SimpleNamespace
 
 import msgspec
 import pytest
-from tests.kv.lua_host import SANDBOX
+from tests.kv.lua_host import SANDBOX, EchoHost
 from tests.kv.lua_library_calls import ELEMENTARY, SIGNATURES, any_number, generate, literal
 from tests.kv.lua_slow_calls import SLOW_CALLS
 from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.kv.lua.elementary import calculate
-from quorate.kv.lua.host import LimitError
+from quorate.kv.lua.host import LEVEL_7, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
 SHOW = b"""
@@ -41,7 +40,8 @@ return show_all(pcall(assert(loadstring(ARGV[1], "=call"))))
 
 def run(source, *arguments, seed=0):
     source = source if isinstance(source, bytes) else source.encode()
-    host = SimpleNamespace(steps=0, seed=seed)
+    host = EchoHost()
+    host.seed = seed
     return SANDBOX.run_script(source, b"sha", [], arguments, host)
 
 
@@ -172,9 +172,9 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
     calls = [generate(name, random).encode() for name in SIGNATURES for _ in range(2)]
 
     def outcomes(ordered):
-        sandbox = Sandbox()
+        sandbox = Sandbox(LEVEL_7)
         for call in ordered:
-            host = SimpleNamespace(steps=0, seed=0)
+            host = EchoHost()
             yield sandbox.run_script(SHOW, b"sha", [], [call], host), host.steps
 
     assert list(outcomes(calls)) == list(outcomes(calls[::-1]))[::-1]

@@ -5,11 +5,11 @@ import sys
 
 import msgspec
 import pytest
-from tests.kv.lua_host import SANDBOX, EchoHost, run
+from tests.kv.lua_host import SANDBOX, EchoHost, Level6Host, run, run_at_level_6
 from tests.kv.lua_hostile import ENDLESS, MIB, SIMILAR, SOURCES, run_hostile
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError, Registered
+from quorate.kv.lua.host import LEVEL_7, LimitError, Registered
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.replies import ErrorReply
 
@@ -23,6 +23,12 @@ def test_endless_script_meets_a_limit(name):
 
 
 @pytest.mark.parametrize("name", ["additions", "functions", "branches", "lookups", "parentheses"])
+def test_hard_source_is_refused_at_level_6(name):
+    with pytest.raises(CommandError, match="Error compiling script"):
+        run_at_level_6(SOURCES[name])
+
+
+@pytest.mark.parametrize("name", ["functions", "branches", "lookups", "parentheses"])
 def test_hard_source_is_refused(name):
     with pytest.raises(CommandError, match="Error compiling script"):
         run(SOURCES[name])
@@ -145,8 +151,8 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
         host = EchoHost()
         return run(script, host=host, sandbox=sandbox), host.steps
 
-    expected = [outcome(script, Sandbox()) for script in scripts]
-    used = Sandbox()
+    expected = [outcome(script, Sandbox(LEVEL_7)) for script in scripts]
+    used = Sandbox(LEVEL_7)
     for name in ("recursion", "metatables", "nested coroutines", "doubling", "returns"):
         with pytest.raises(LimitError):
             run_hostile(ENDLESS[name], used)
@@ -160,7 +166,7 @@ def test_real_work_fits():
 
 def test_spent_budget_lets_no_command_through():
     host = EchoHost()
-    host.steps = MAX_SCRIPT_STEPS
+    host.steps = host.max_steps
     with pytest.raises(LimitError):
         run("redis.call('x')", host=host)
     assert not host.calls
@@ -200,11 +206,13 @@ def test_unpack_at_the_ends_of_integers():
 
 
 @pytest.mark.parametrize("name", ["redis.call", "redis.acl_check_cmd"])
-def test_number_of_words_has_a_limit(name):
+def test_number_of_words_has_a_limit_at_level_6_only(name):
     script = f"""local t = {{}} for i = 1, ARGV[1] do t[i] = 'x' end
         return {name}({"'x', " * 30} unpack(t))"""
-    assert run(script, b"7960", host=EchoHost(x=True)) == 1
-    assert "at most 7990 words" in run(script, b"7961").text
+    assert run_at_level_6(script, b"7960", host=Level6Host(x=True)) == 1
+    assert "at most 7990 words" in run_at_level_6(script, b"7961").text
+    for count in (b"7958", b"7959", b"7960", b"7997"):
+        assert run(script, count, host=EchoHost(x=True)) == 1
 
 
 def test_python_is_called_at_any_depth_of_the_c_stack():
@@ -216,7 +224,7 @@ def test_python_is_called_at_any_depth_of_the_c_stack():
 def test_exception_is_not_lost_at_the_end_of_the_budget():
     for rounds in range(0, 400, 2):
         host = EchoHost(bug=KeyError())
-        host.steps = MAX_SCRIPT_STEPS - 120
+        host.steps = host.max_steps - 120
         with pytest.raises((KeyError, LimitError)) as raised:
             run("for i = 1, ARGV[1] do end pcall(redis.call, 'bug')", b"%d" % rounds, host=host)
         assert raised.type is (KeyError if host.calls else LimitError)
@@ -237,7 +245,7 @@ def test_instructions_are_counted_wherever_the_hook_interrupts():
                 host=host,
             )
             steps.append(host.steps)
-        assert max(steps) - min(steps) < 40
+        assert (max(steps) - min(steps)) * LEVEL_7.units_per_step < 600
 
 
 @pytest.mark.parametrize("body", ["t[i + 0.5] = nil", "t[-i - size] = 1 t[-i] = nil"])
@@ -291,7 +299,7 @@ def test_lack_of_memory_is_never_a_result(pytestconfig):
     catchers = [*CATCHERS, SORT, "f()", "pcall(coroutine.wrap(f))"]
     command = [sys.executable, "-m", "tests.kv.lua_without_memory", *catchers]
     output = subprocess.check_output(command, cwd=pytestconfig.rootpath, text=True, timeout=60)
-    assert output.splitlines() == ["LuaMemoryError"] * len(catchers) + ["OSError"]
+    assert output.splitlines() == ["LuaMemoryError", "OSError"] * len(catchers) + ["OSError"] * 2
 
 
 @pytest.mark.parametrize("text", ["not enough memory", "sandbox:1: not enough memory"])

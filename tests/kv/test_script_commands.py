@@ -90,8 +90,8 @@ def test_functions_are_limited():
     assert "FUNCTION DELETE" in server.write("FUNCTION", "LOAD", LIBRARY).text
 
 
-def test_scripts_of_a_transaction_share_a_budget():
-    server = Server()
+def test_scripts_of_a_transaction_share_a_budget_at_level_6():
+    server = Server(level=6)
     quick = ("EVAL", "return redis.call('INCR', 'n')", 0)
     assert server.transact(*[quick] * 1000)[-1] == 1000
     first, *_, last, total = server.transact(

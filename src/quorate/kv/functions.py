@@ -43,7 +43,11 @@ def _fcall(
     library, function = found
     keys, arguments = split_keys(int(numkeys), words)
     run = partial(
-        call.keyspace.scripts.sandbox.run_function, library.source, function.name, keys, arguments
+        call.keyspace.scripts.sandbox(call.level).run_function,
+        library.source,
+        function.name,
+        keys,
+        arguments,
     )
     host = ScriptHost(call, function.flags, is_read_only=is_read_only)
     return host.run(run, cost_key(name, words))
@@ -90,7 +94,9 @@ def _compile(call: Call, source: bytes, taken: Iterable[bytes]) -> Library:
     compile_source(call, source, is_library=True)
     host = ScriptHost(call, None, is_read_only=True)
     try:
-        registered = call.keyspace.scripts.sandbox.inspect(source, host)
+        registered = call.keyspace.scripts.sandbox(call.level).inspect(source, host)
+    except CommandError as error:
+        raise host.cause_of(error) from None
     finally:
         call.steps += host.used_steps
     if not registered:
@@ -218,6 +224,7 @@ def restore(call: Call, payload: bytes, policy: bytes = b"APPEND", *surplus: byt
         raise CommandError(
             "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
+    call.spend_from_level_7(len(payload) // _BYTES_PER_STEP)
     new: dict[bytes, Library] = {}
     for source in _sources_in(payload):
         library = _compile(call, source, new)

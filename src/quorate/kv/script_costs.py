@@ -1,7 +1,6 @@
-"""The steps that a command costs a script, beside those that it counts itself (`Call.spend`).
+"""The steps that a command costs a script at level 6, beside those that it counts itself.
 
-Outside a script, the size of a request bounds this work. The numbers belong to level 6, and follow
-from the data and the arguments alone. `python -m benchmarks.scripted_commands` shows the times.
+The numbers follow from the data and the arguments alone. From level 7 on, commands count all work.
 """
 
 from typing import Final

@@ -6,15 +6,24 @@ from typing import Final
 from quorate.kv.constant_commands import CONSTANTS
 from quorate.kv.data_commands import DATA_COMMANDS
 from quorate.kv.definition import Command, Family
-from quorate.kv.errors import CommandError, TooMuchWorkError, out_of_memory
+from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
 from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES, Call, Random
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
 from quorate.kv.script_costs import factor_of, steps_of, steps_of_growth
 from quorate.kv.syntax import parse_integer
+from quorate.kv.work import too_much_work
+from quorate.slices import pause_point
 
 MAX_KEY_BYTES: Final = 64 * 1024
+LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
+DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
+MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
+"""Between the least and this, a script may hold as much as `maxmemory`, if that is set."""
+_CALL_STEPS: Final = 20
+_UNDO_STEPS: Final = 20
+"""For a write, which also pays its own steps once more."""
 _CHECK_STEPS: Final = 10
 """For each word of a call by a user with rules."""
 _NEXT_POSITION: Final = 2**32
@@ -49,7 +58,8 @@ class ScriptHost:
         is_read_only: whether the name of that command ends with `_RO`.
 
     Attributes:
-        steps: it begins above 0 if a transaction has less left than one script may take.
+        steps: from level 7 on, those of the command or its transaction. At level 6, where a script
+            has a budget of its own, it begins above 0 if a transaction has less left than that.
 
     Raises:
         CommandError: the flags do not allow this run.
@@ -57,7 +67,13 @@ class ScriptHost:
 
     def __init__(self, call: Call, flags: tuple[str, ...] | None, *, is_read_only: bool) -> None:
         spend(call, 1)
-        self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - call.max_steps)
+        if call.counts_all_work:
+            self.steps, self.max_steps = call.steps, call.max_steps
+        else:
+            self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - call.max_steps)
+            self.max_steps = MAX_SCRIPT_STEPS
+        wanted = call.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
+        self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
         self._first_steps = self.steps
         self._call = call
         self._place = call.index, call.position
@@ -81,7 +97,14 @@ class ScriptHost:
 
     @property
     def used_steps(self) -> int:
-        return min(self.steps, MAX_SCRIPT_STEPS) - self._first_steps
+        return min(self.steps, self.max_steps) - self._first_steps
+
+    def cause_of(self, error: CommandError) -> CommandError:
+        """Returns the error of the ceiling if that is the limit which the sandbox has met."""
+        call = self._call
+        if call.counts_all_work and isinstance(error, LimitError) and self.steps > self.max_steps:
+            return too_much_work(call.level, call.keyspace.max_work_ms)
+        return error
 
     def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
         """Runs a script; `cost_key` names it in `ScriptNotes`.
@@ -91,7 +114,10 @@ class ScriptHost:
         """
         call, keyspace = self._call, self._call.keyspace
         steps, max_reply_bytes = call.steps, call.max_reply_bytes
-        call.is_scripted, call.max_reply_bytes = True, LARGEST_VALUE_BYTES
+        call.is_scripted = True
+        call.max_reply_bytes = (
+            keyspace.max_reply_bytes if call.counts_all_work else LARGEST_VALUE_BYTES
+        )
         keyspace.begin_recording()
         try:
             reply = script(self)
@@ -99,10 +125,12 @@ class ScriptHost:
             call.check_reply(reply_bytes(reply))
         except CommandError as error:
             keyspace.undo()
-            self.steps = MAX_SCRIPT_STEPS
-            if self._first_steps:
-                raise no_steps_left() from None
-            raise CommandError(f"the script was undone: {error.text}") from None
+            if not call.counts_all_work:
+                self.steps = MAX_SCRIPT_STEPS
+                if self._first_steps:
+                    raise no_steps_left() from None
+            cause = self.cause_of(error)
+            raise CommandError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
             keyspace.end_recording()
             keyspace.scripts.notes.add_run(cost_key, self.used_steps)
@@ -115,8 +143,10 @@ class ScriptHost:
         """Executes `redis.call`."""
         try:
             return self._execute(self._admitted(words), words)
+        except NoRoomError as error:
+            raise LimitError(error.text, code=error.code) from None
         except TooMuchWorkError:
-            self.steps = 2 * MAX_SCRIPT_STEPS  # so the sandbox ends the script
+            self.steps = 2 * self.max_steps  # so the sandbox ends the script
             return None
         except CommandError as error:
             return ErrorReply(error.code, error.text)
@@ -183,6 +213,26 @@ class ScriptHost:
         database = call.keyspace.databases[self._database]
         call.database = database
         call.position += _NEXT_POSITION
+        if call.counts_all_work:
+            reply = self._execute_counted(command, words)
+        else:
+            reply = self._execute_at_level_6(command, words)
+        if command.is_write:
+            call.check_memory(may_add_data="denyoom" in command.flags)
+        return reply
+
+    def _execute_counted(self, command: Command, words: list[bytes]) -> Reply:
+        call, first = self._call, self.steps
+        call.steps = first
+        try:
+            call.spend(_CALL_STEPS)
+            return command.execute(call, words)
+        finally:
+            self.steps = call.steps + (call.steps - first + _UNDO_STEPS if command.is_write else 0)
+
+    def _execute_at_level_6(self, command: Command, words: list[bytes]) -> Reply:
+        call, database = self._call, self._call.database
+        pause_point()
         factor = factor_of(command)
         # So `Call.spend` refuses what the script cannot pay.
         first = call.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
@@ -196,7 +246,7 @@ class ScriptHost:
 
 
 def no_steps_left() -> CommandError:
-    """Returns the error for a script or library that its transaction cannot pay for."""
+    """Returns the error for a script or library that a transaction of level 6 cannot pay for."""
     return CommandError(
         "too many scripts for one command or transaction, and nothing of this one took effect: "
         "send fewer together"
@@ -205,6 +255,6 @@ def no_steps_left() -> CommandError:
 
 def spend(call: Call, steps: int) -> None:
     """Counts work on the texts of scripts towards the command or its transaction."""
-    if call.steps + steps > call.max_steps:
+    if not call.counts_all_work and call.steps + steps > call.max_steps:
         raise no_steps_left()
-    call.steps += steps
+    call.spend(steps)

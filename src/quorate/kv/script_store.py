@@ -2,7 +2,7 @@
 
 Scripts are a cache, as in Redis: a client that gets `NOSCRIPT` sends the text again. Those of
 `SCRIPT LOAD` are kept apart, so that a program that sends ever new texts by `EVAL` cannot evict
-them. Libraries are never evicted. All limits belong to level 6.
+them. Libraries are never evicted. These limits hold from level 6 on.
 """
 
 import hashlib
@@ -13,8 +13,10 @@ from typing import Final
 import msgspec
 
 from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.script_notes import ScriptNotes
+from quorate.kv.work import WORK_LEVEL
 
 SCRIPTS_LEVEL: Final = 6
 
@@ -128,16 +130,19 @@ class ScriptStore:
         libraries: by name; read-only.
         functions: by name in lower case, each with its library; read-only.
         notes: no part of the state.
-        sandbox: runs them; no part of the state either.
     """
 
     def __init__(self) -> None:
         self.libraries: dict[bytes, Library] = {}
         self.functions: dict[bytes, tuple[Library, Function]] = {}
-        self.sandbox = Sandbox()
+        self._sandboxes = Sandbox(LEVEL_6), Sandbox(LEVEL_7)
         self.notes = ScriptNotes()
         self.flush_scripts()
         self.end_recording()
+
+    def sandbox(self, level: int) -> Sandbox:
+        """Returns what runs scripts by the rules of a level. It is no part of the state."""
+        return self._sandboxes[level >= WORK_LEVEL]
 
     def begin_recording(self) -> None:
         """Records all changes for `undo`, also those of the order of eviction."""

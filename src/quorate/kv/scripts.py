@@ -8,7 +8,7 @@ from zlib import crc32
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.parsing import keys_of_script
 from quorate.kv.replies import OK, Reply
 from quorate.kv.script_host import ScriptHost, spend
@@ -16,6 +16,7 @@ from quorate.kv.script_store import SCRIPTS_LEVEL, SavedScript, sha_of
 from quorate.kv.shebang import script_flags
 from quorate.kv.subcommands import Subcommands
 from quorate.kv.syntax import parse_integer
+from quorate.slices import in_parts
 
 SCRIPTS = Family("scripting", "Scripts")
 running_command = partial(
@@ -29,6 +30,10 @@ _running = partial(running_command, SCRIPTS)
 _SCRIPT = Subcommands("SCRIPT")
 
 _SHA_BYTES: Final = 40
+_HASHED_PER_STEP: Final = 32
+_LOOKUP_STEPS: Final = 5
+_COMPILE_STEPS: Final = 500
+_MOST_STEPS_PER_BYTE: Final = 64
 _RUNNING: Final = frozenset({b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"})
 _NEVER_ESTIMATED: Final = -1
 _WORD_BYTES: Final = 32
@@ -67,13 +72,23 @@ def split_keys(count: int, words: tuple[bytes, ...]) -> tuple[list[bytes], list[
 
 
 def compile_source(call: Call, source: bytes, *, is_library: bool) -> None:
-    """Raises `CommandError` if a text does not compile, which counts as a whole script."""
+    """Raises `CommandError` if a text does not compile, which counts as the slowest one."""
     spend(call, 1)
     steps = MAX_SCRIPT_STEPS
+    if call.counts_all_work:
+        steps = min(_MOST_STEPS_PER_BYTE * len(source), LEVEL_7.max_compile_steps)
     try:
-        steps = call.keyspace.scripts.sandbox.check(source, is_library=is_library)
+        steps = call.keyspace.scripts.sandbox(call.level).check(source, is_library=is_library)
     finally:
-        call.steps += steps
+        if call.counts_all_work:
+            call.spend(_COMPILE_STEPS + steps)
+        else:
+            call.steps += steps
+
+
+def _name_of(call: Call, source: bytes) -> bytes:
+    call.spend_from_level_7(len(source) // _HASHED_PER_STEP)
+    return sha_of(source)
 
 
 def _keep(call: Call, sha: bytes, source: bytes, *, is_loaded: bool) -> SavedScript:
@@ -94,9 +109,11 @@ def _eval(
     call: Call, source: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
     keys, arguments = split_keys(parse_integer(numkeys), words)
-    sha = sha_of(source)
+    sha = _name_of(call, source)
     script = _keep(call, sha, source, is_loaded=False)
-    run = partial(call.keyspace.scripts.sandbox.run_script, script.source, sha, keys, arguments)
+    run = partial(
+        call.keyspace.scripts.sandbox(call.level).run_script, script.source, sha, keys, arguments
+    )
     host = ScriptHost(call, script.flags, is_read_only=is_read_only)
     return host.run(run, cost_key(source, words))
 
@@ -109,7 +126,7 @@ def _evalsha(
         script = call.keyspace.scripts.use(sha.lower())
         if script is not None:
             run = partial(
-                call.keyspace.scripts.sandbox.run_script,
+                call.keyspace.scripts.sandbox(call.level).run_script,
                 script.source,
                 sha.lower(),
                 keys,
@@ -167,7 +184,9 @@ def script_(call: Call, *words: bytes) -> Reply:
 
 @_SCRIPT.define("EXISTS sha1 [sha1 ...]", "Return 1 for each script that is kept, and else 0.")
 def exists(call: Call, *shas: bytes) -> Reply:
-    return [int(call.keyspace.scripts.use(sha.lower()) is not None) for sha in shas]
+    call.spend_from_level_7(_LOOKUP_STEPS * len(shas))
+    store = call.keyspace.scripts
+    return [int(store.use(sha.lower()) is not None) for part in in_parts(shas) for sha in part]
 
 
 @_SCRIPT.define("FLUSH [ASYNC | SYNC]", "Remove all scripts.")
@@ -185,6 +204,6 @@ def kill(_: Call) -> Reply:
 
 @_SCRIPT.define("LOAD script", "Keep a script for EVALSHA, and return its SHA-1.")
 def load(call: Call, source: bytes) -> Reply:
-    sha = sha_of(source)
+    sha = _name_of(call, source)
     _keep(call, sha, source, is_loaded=True)
     return sha

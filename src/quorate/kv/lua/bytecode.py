@@ -5,6 +5,8 @@ from array import array
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.slices import pause_point
+
 MOVE, LOADK, LOADBOOL, LOADNIL, GETUPVAL, GETGLOBAL, GETTABLE, SETGLOBAL, SETUPVAL = range(9)
 SETTABLE, NEWTABLE, SELF, ADD, SUB, MUL, DIV, MOD, POW, UNM, NOT, LEN, CONCAT = range(9, 22)
 JMP, EQ, LT, LE, TEST, TESTSET, CALL, TAILCALL, RETURN, FORLOOP, FORPREP = range(22, 33)
@@ -90,18 +92,27 @@ class TooComplexError(Exception):
     """A script is not compiled; the text says why."""
 
 
+def too_much_code() -> TooComplexError:
+    return TooComplexError("too much code: split it, or pass its data as arguments")
+
+
 class Work:
-    """Counts the steps of compiling one script."""
+    """Counts the steps of compiling one script. It may pause."""
 
-    LIMIT: Final = 140_000
+    _STEPS_PER_PAUSE: Final = 5_000
 
-    def __init__(self) -> None:
+    def __init__(self, max_steps: int) -> None:
         self.steps = 0
+        self._max_steps = max_steps
+        self._paused_at = 0
 
     def spend(self, steps: int) -> None:
         self.steps += steps
-        if self.steps > self.LIMIT:
-            raise TooComplexError("too much code: split it, or pass its data as arguments")
+        if self.steps > self._max_steps:
+            raise too_much_code()
+        if self.steps > self._paused_at + self._STEPS_PER_PAUSE:
+            self._paused_at = self.steps
+            pause_point()
 
 
 class Reader:

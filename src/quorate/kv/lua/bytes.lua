@@ -1,7 +1,7 @@
 -- Builds strings, and converts between numbers and their bytes, the highest byte first.
 
 local sandbox = ...
-local charge = sandbox.charge
+local allocate, charge = sandbox.allocate, sandbox.charge
 local byte, char, concat = string.byte, string.char, table.concat
 local frexp, ldexp, huge = math.frexp, math.ldexp, math.huge
 
@@ -15,7 +15,7 @@ sandbox.bytes = bytes
 function bytes.join(pieces, count)
   local size = 0
   for index = 1, count do size = size + #pieces[index] end
-  charge(15 + 3 * count + size / 4)
+  allocate(15 + 3 * count + size / 4)
   return (sandbox.made(concat(pieces, "", 1, count)))
 end
 

@@ -2,7 +2,7 @@
 
 local sandbox = ...
 local arguments, bytes = sandbox.arguments, sandbox.bytes
-local charge, fail = sandbox.charge, sandbox.fail
+local allocate, charge, fail = sandbox.allocate, sandbox.charge, sandbox.fail
 local from_word, to_integer = bytes.from_word, bytes.to_integer
 local byte, char, sub, select, type = string.byte, string.char, string.sub, select, type
 
@@ -135,7 +135,7 @@ local function read(data, at, depth)
     local last = at + number - 1
     if last > #data then fail(MISSING) end
     if not width then return sub(data, at, last), last + 1 end
-    charge(number / 8)
+    allocate(number / 8)
     return sandbox.made(sub(data, at, last)), last + 1
   end
   if not kind then fail("Bad data format in input.") end

@@ -4,9 +4,9 @@ import re
 from typing import Final
 
 from quorate.kv.lua.bytecode import Reader, TooComplexError, Work
+from quorate.kv.lua.host import Rules
 from quorate.kv.lua.instrumentation import instrument
 
-MAX_SOURCE_BYTES: Final = 256 * 1024
 _MAX_NAME_BYTES: Final = 200
 _BYTES_PER_STEP: Final = 4
 _TOKEN_STEPS: Final = 4
@@ -34,9 +34,9 @@ def _lookup_steps(source: bytes) -> int:
     return names + names * visible // _LOOKUP_PAIRS_PER_STEP
 
 
-def prepare(source: bytes) -> tuple[int, bytes | None, bytes]:
+def prepare(rules: Rules, source: bytes) -> tuple[int, bytes | None, bytes]:
     """Returns the steps so far, an error or None, and the source for Lua's compiler."""
-    work = Work()
+    work = Work(rules.max_compile_steps)
     branches = 0
 
     def replace(token: re.Match[bytes]) -> bytes:
@@ -51,19 +51,19 @@ def prepare(source: bytes) -> tuple[int, bytes | None, bytes]:
         # `power`, "?same"^x is x.
         return token[0] + b'"?same"^' if token.lastgroup == "operator" else token[0]
 
-    if len(source) > MAX_SOURCE_BYTES:
-        return 0, b"the source has more than %d bytes" % MAX_SOURCE_BYTES, b""
+    if len(source) > rules.max_source_bytes:
+        return 0, b"the source has more than %d bytes" % rules.max_source_bytes, b""
     try:
         work.spend(len(source) // _BYTES_PER_STEP + _lookup_steps(source))
         text = b" " + _TOKEN.sub(replace, source)  # no binary chunk begins with a blank
     except TooComplexError as error:
-        return min(work.steps, Work.LIMIT), str(error).encode(), b""
+        return min(work.steps, rules.max_compile_steps), str(error).encode(), b""
     return work.steps, None, text
 
 
-def finish(dump: bytes, steps: int) -> tuple[int, bytes | None, bytes, int]:
+def finish(rules: Rules, dump: bytes, steps: int) -> tuple[int, bytes | None, bytes, int]:
     """Returns all steps, an error or None, the guarded dump, and the length of its longest code."""
-    work = Work()
+    work = Work(rules.max_compile_steps)
     work.spend(steps)
     reader = Reader(dump, work)
     try:

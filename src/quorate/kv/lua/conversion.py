@@ -16,15 +16,22 @@ from quorate.kv.replies import (
     Shaped,
     SimpleString,
 )
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 BYTES_PER_UNIT: Final = 8
 ITEM_UNITS: Final = 50
 _TABLE_UNITS: Final = 250
 _DOUBLE_UNITS: Final = 300
 _MAX_LINE_BYTES: Final = 8000
+ITEM_BYTES: Final = 100
+_TABLE_BYTES: Final = 200
+_MOST_AT_ONCE: Final = 120_000
+"""Level 6 cannot pay for more items. How a table is filled decides its layout."""
 _LONG: Final = 2**63
 _EXACT: Final = 2**53
 _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
+
+_Content = Sequence[object] | dict[Any, object]
 
 
 def word_of(number: float) -> bytes:
@@ -38,6 +45,14 @@ def error_text(text: bytes) -> bytes:
     """Returns the field `err` for `redis.error_reply`."""
     code, blank, rest = text.partition(b"\0")[0].removeprefix(b"-").partition(b" ")
     return code + b" " + rest.strip(b"\r\n") if blank else b"ERR " + code.strip(b"\r\n")
+
+
+def items_of(table: Any) -> Iterator[Any]:  # noqa: ANN401  # a value of Lua
+    """Yields the items of a long list of Lua, with pause points."""
+    for number, item in enumerate(table.values()):
+        if number % PART_ITEMS == 0:
+            pause_point()
+        yield item
 
 
 def read_result(items: Iterator[Any]) -> Reply:
@@ -74,6 +89,30 @@ def as_line(text: bytes) -> str:
     return line.encode()[:_MAX_LINE_BYTES].decode(errors="ignore")
 
 
+def lua_bytes(reply: Reply) -> int:
+    """Returns about the memory of a reply in Lua, and of its conversion."""
+    if isinstance(reply, bytes):
+        return ITEM_BYTES + len(reply)
+    if isinstance(reply, Shaped):
+        return lua_bytes(reply.items)
+    if isinstance(reply, (list, tuple)):
+        return _TABLE_BYTES + sum(sum(map(lua_bytes, part)) for part in in_parts(reply))
+    return ITEM_BYTES
+
+
+def new_table(table_from: Callable[[Any], Any], content: _Content) -> object:
+    """Returns a table of Lua. A large one is filled with pause points."""
+    if len(content) <= _MOST_AT_ONCE:
+        return table_from(content)
+    table = table_from(())
+    entries = content.items() if isinstance(content, dict) else enumerate(content, 1)
+    for number, (key, value) in enumerate(entries):
+        if number % PART_ITEMS == 0:
+            pause_point()
+        table[key] = value
+    return table
+
+
 class Converter:
     """Makes a value of Lua from one reply.
 
@@ -82,10 +121,10 @@ class Converter:
     """
 
     def __init__(
-        self, new_table: Callable[[Any], object], strings: SimilarStrings, budget: float, resp: int
+        self, table_from: Callable[[Any], Any], strings: SimilarStrings, budget: float, resp: int
     ) -> None:
         self.units = 0
-        self._new_table = new_table
+        self._table_from = table_from
         self._strings = strings
         self._budget = budget
         self._is_resp3 = resp == 3
@@ -111,7 +150,7 @@ class Converter:
 
     def _content(
         self, reply: SimpleString | ErrorReply | Shaped | Sequence[Reply] | Mapping[str, Reply]
-    ) -> object:
+    ) -> _Content:
         if isinstance(reply, SimpleString):
             return {b"ok": self.convert(reply.text)}
         if isinstance(reply, ErrorReply):
@@ -122,7 +161,7 @@ class Converter:
             return self._shaped(Shape.MAP, [each for pair in reply.items() for each in pair])
         return self._items(reply)
 
-    def _shaped(self, shape: Shape, replies: Sequence[Reply]) -> object:
+    def _shaped(self, shape: Shape, replies: Sequence[Reply]) -> _Content:
         items = self._items(replies)
         if not self._is_resp3:
             return items
@@ -131,11 +170,13 @@ class Converter:
         pairs = zip(items[::2], items[1::2], strict=False)
         if shape is Shape.MAP:
             return {b"map": self._table(dict(pairs))}
-        return [self._table(pair) for pair in pairs]
+        return [self._table(pair) for part in in_parts([*pairs]) for pair in part]
 
     def _items(self, replies: Sequence[Reply]) -> list[object]:
+        if len(replies) > PART_ITEMS:
+            return [item for part in in_parts(replies) for item in self._items(part)]
         return [self.convert(reply) for reply in replies if self.units <= self._budget]
 
-    def _table(self, content: object) -> object:
+    def _table(self, content: _Content) -> object:
         self.units += _TABLE_UNITS
-        return self._new_table(content) if self.units <= self._budget else False
+        return new_table(self._table_from, content) if self.units <= self._budget else False

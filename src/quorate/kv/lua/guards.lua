@@ -1,11 +1,11 @@
 -- What `instrumentation.py` calls before an instruction that counting alone does not make safe.
 local sandbox = ...
 local charge, number, metamethod = sandbox.charge, sandbox.number, sandbox.metamethod
-local type, select, floor = type, select, math.floor
+local allocate, type, select, floor = sandbox.allocate, type, select, math.floor
 
 local guards = {
   builtins = sandbox.builtins,
-  charge = charge,
+  charge = allocate,
   compare = sandbox.charge_comparison,
   made = sandbox.made,
   select = select,
@@ -46,7 +46,7 @@ end
 local function part(value)
   local kind = type(value)
   if kind == "string" then
-    charge(4 + #value / 8)
+    allocate(4 + #value / 8)
   elseif kind == "number" then
     return sandbox.text(value)
   end
@@ -82,7 +82,7 @@ function guards.concat(...)
       is_special = true
     end
   end
-  charge(units)
+  allocate(units)
   if not is_special then return nil end
   local result = parts[count]
   for index = count - 1, 1, -1 do result = join_pair(parts[index], result) end

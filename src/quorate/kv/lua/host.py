@@ -6,10 +6,53 @@ from quorate.kv.errors import CommandError
 from quorate.kv.replies import Reply
 
 MAX_SCRIPT_STEPS: Final = 160_000
-"""A script ends when `Host.steps` passes this number."""
+"""The budget of a script at level 6."""
 
-UNITS_PER_STEP: Final = 15
-"""Inside the sandbox, work is counted in units. An instruction of Lua costs 1.25."""
+
+class Rules(NamedTuple):
+    """What differs between levels.
+
+    Attributes:
+        first_files: of Lua, loaded before the libraries.
+        last_files: loaded after them.
+        units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
+        max_source_bytes: of one text.
+        max_compile_steps: of one text.
+        max_words: of one `redis.call`.
+        max_repetitions: in a pattern.
+        counts_memory: whether memory has a limit of its own.
+    """
+
+    first_files: tuple[str, ...]
+    last_files: tuple[str, ...]
+    units_per_step: int
+    max_source_bytes: int
+    max_compile_steps: int
+    max_words: int
+    max_repetitions: int
+    counts_memory: bool
+
+
+LEVEL_6: Final = Rules(
+    first_files=("level_6",),
+    last_files=(),
+    units_per_step=15,
+    max_source_bytes=256 * 1024,
+    max_compile_steps=140_000,
+    max_words=7_990,
+    max_repetitions=200,
+    counts_memory=False,
+)
+LEVEL_7: Final = Rules(
+    first_files=("budget", "memory", "long_calls"),
+    last_files=("survey",),
+    units_per_step=8,
+    max_source_bytes=2 * 1024 * 1024,
+    max_compile_steps=1_500_000,
+    max_words=1_000_000,
+    max_repetitions=5_000,
+    counts_memory=True,
+)
 
 
 class LimitError(CommandError):
@@ -29,9 +72,13 @@ class Host(Protocol):
 
     Attributes:
         steps: the work so far. Both the sandbox and the commands add to it.
+        max_steps: a script ends when `steps` passes this number.
+        max_bytes: the limit on its counted memory, from level 7 on.
     """
 
     steps: int
+    max_steps: int
+    max_bytes: int
 
     @property
     def seed(self) -> int:

@@ -8,6 +8,7 @@ from typing import Final
 
 from quorate.kv.lua import bytecode as op
 from quorate.kv.lua.bytecode import Function, TooComplexError, Work, fields, instruction, jump, wide
+from quorate.slices import PART_ITEMS, pause_point
 
 _MAX_REGISTERS: Final = 250
 _FREE_REGISTERS: Final = 8
@@ -15,7 +16,6 @@ _NEEDS_ARG_TABLE: Final = 4
 _SAFE_PARAMETERS: Final = 2
 _OBJECT_UNITS: Final = 12
 
-# At this price no function has 25,550 instructions, from which on SETLIST would take two words.
 _INSTRUCTION_STEPS: Final = 6
 _ADDED_STEPS: Final = 4
 
@@ -61,10 +61,18 @@ class _Rewriter:
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
-        was_open = False
+        was_open = is_operand = False
         for index, word in enumerate(function.code):
             starts.append(len(code))
+            if index % PART_ITEMS == PART_ITEMS - 1:
+                pause_point()
+            if is_operand:  # of the SETLIST before it, in a constructor of over 25,550 items
+                code.append(word)
+                lines.append(function.lines[index])
+                is_operand = False
+                continue
             opcode = word & op.OPCODE_MASK
+            is_operand = opcode == op.SETLIST and fields(word)[3] == 0
             if opcode not in _PLAIN:
                 is_open = _is_open(word)
                 if not was_open:
@@ -79,7 +87,10 @@ class _Rewriter:
         starts.append(len(code))
         for place, target in jumps:
             opcode, a, _, _ = fields(code[place])
-            code[place] = wide(opcode, a, starts[target] - place - 1 + op.JUMP_BIAS)
+            distance = starts[target] - place - 1
+            if abs(distance) > op.JUMP_BIAS:
+                raise op.too_much_code()
+            code[place] = wide(opcode, a, distance + op.JUMP_BIAS)
         function.code, function.lines = code, lines
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers

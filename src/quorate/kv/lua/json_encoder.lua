@@ -2,7 +2,7 @@
 
 local sandbox = ...
 local charge, fail, null, join = sandbox.charge, sandbox.fail, sandbox.null, sandbox.bytes.join
-local format, gsub, match, sub = string.format, string.gsub, string.match, string.sub
+local format, gsub, skip, sub = string.format, string.gsub, sandbox.skip, string.sub
 local rawget, type, huge = rawget, type, math.huge
 
 local MAX_DEPTH = 1000 -- whatever the settings say
@@ -18,7 +18,7 @@ end
 
 local function quote(text)
   charge(5 + 1.5 * #text)
-  if match(text, "^[]-~0-[\128-\255#-. -!]*()") > #text then
+  if skip(text, "^[]-~0-[\128-\255#-. -!]*()") > #text then
     if #text < 32 then return '"' .. text .. '"' end -- saves a call
     return (sandbox.made('"' .. text .. '"'))
   end

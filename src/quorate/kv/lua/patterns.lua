@@ -7,11 +7,11 @@
 -- only if a match gets that far.
 
 local sandbox = ...
-local charge, fail = sandbox.charge, sandbox.fail
+local allocate, charge, fail = sandbox.allocate, sandbox.charge, sandbox.fail
 local byte, find, sub, setmetatable = string.byte, string.find, string.sub, setmetatable
 
 local MAX_CAPTURES = 32
-local MAX_REPETITIONS = 200 -- each is a level of recursion
+local MAX_REPETITIONS = sandbox.MAX_REPETITIONS -- each is a level of recursion
 local SEARCH_STEP = 16384 -- work that a search for plain text does between two charges
 
 local PERCENT, DASH, CARET, DOT, DOLLAR, OPEN, CLOSE, OPEN_SET, CLOSE_SET = byte("%-^.$()[]", 1, -1)
@@ -120,7 +120,7 @@ local function read_item(source, at, captures)
 end
 
 local function compile(source)
-  charge(60 + #source / 8)
+  allocate(60 + #source / 8)
   source = sub(source, 1, (find(source, "\0", 1, true) or 0) - 1)
   local is_anchored, captures, head, repetitions = byte(source) == CARET, {}, {}, 0
   local last, at = head, is_anchored and 2 or 1
@@ -164,7 +164,7 @@ end
 
 local function skip_capture(text, at, index)
   local size = ends[index] - starts[index]
-  charge(30 + size / 4)
+  allocate(30 + size / 4)
   return sub(text, at, at + size - 1) == sub(text, starts[index], ends[index] - 1) and at + size
 end
 
@@ -273,7 +273,7 @@ local function capture(pattern, text, at, after, index)
   elseif state or index > 1 then
     fail(state and "unfinished capture" or "invalid capture index")
   end
-  charge(5 + (after - at) / 8)
+  allocate(5 + (after - at) / 8)
   return (sandbox.made(sub(text, at, after - 1)))
 end
 patterns.capture = capture

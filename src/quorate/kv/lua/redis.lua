@@ -1,11 +1,11 @@
 -- The table `redis`.
 local sandbox = ...
 local python, charge, units_left = sandbox.python, sandbox.charge, sandbox.units_left
-local type, select, call = type, select, python.call
+local allocate, type, select, call = sandbox.allocate, type, select, python.call
 
 local CALL_UNITS, WORD_UNITS, NUMBER_UNITS, LOG_UNITS = 500, 15, 100, 3000
 local MAX_TEXT = 65536
-local MAX_WORDS = 7990 -- lupa needs the rest of the 8,000 slots that a C function has
+local MAX_WORDS = sandbox.MAX_WORDS
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
@@ -47,7 +47,7 @@ local function check_words(...)
       return failure("Lua redis lib command arguments must be strings or integers")
     end
   end
-  charge(units)
+  allocate(units)
   if count > MAX_WORDS then
     return failure("a command of a script has at most " .. MAX_WORDS .. " words: send it in parts")
   end

@@ -3,7 +3,7 @@ local sandbox = ...
 local freeze, flatten, text_of = sandbox.freeze, sandbox.flatten, sandbox.text_of
 local create, resume = coroutine.create, coroutine.resume
 
-local MAX_UNPACKED, MIN_GARBAGE_KIB = 1000, 512
+local MAX_UNPACKED, MIN_GARBAGE_KIB, STEP_KIB = 1000, 512, 8
 
 local STRICT = {}
 
@@ -38,10 +38,18 @@ local library_environment = new_environment(library_view)
 
 local collect_at = 0
 
-local function tidy()
-  if gcinfo() > collect_at then
-    collectgarbage("collect")
+-- Runs one whole cycle of the collector, which is off at all other times.
+function sandbox.collect()
+  repeat
+    local is_done = collectgarbage("step", STEP_KIB)
     collectgarbage("stop")
+    sandbox.python.pause()
+  until is_done
+end
+
+local function tidy(is_forced)
+  if is_forced or gcinfo() > collect_at then
+    sandbox.collect()
     collect_at = 2 * gcinfo() + MIN_GARBAGE_KIB
   end
 end
@@ -96,13 +104,14 @@ end
 
 -- Returns the units that are left, the text of a limit or nil, and the flat result. A short list
 -- follows as single values, after a nil.
-local function run(task, body, longest_code, units, name, keys, arguments)
+local function run(task, body, longest_code, units, max_bytes, name, keys, arguments)
   sandbox.open_budget(units)
   -- A new coroutine has a new stack, which overflows at the same depth every time.
   local thread = sandbox.watch(create(tasks[task]))
   sandbox.run = {
     thread = thread, environment = script_environment, longest_code = longest_code,
     resp = 2, widest = 0, passes = 0, removed = {}, usages = {}, bytes_by_length = {},
+    units = units, max_bytes = max_bytes, allocated = 0, held_bytes = 0, surveyed_bytes = 0,
   }
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end
@@ -127,5 +136,8 @@ end
 -- Python leaves these two alone. They decide the order of strings and the decimal point.
 os.setlocale("C", "collate")
 os.setlocale("C", "numeric")
+collectgarbage("collect") -- so that no cycle is under way
 tidy()
-return compile, run
+sandbox.run = false
+if sandbox.mark_permanent then sandbox.mark_permanent({ sandbox, run }) end
+return compile, run, tidy

@@ -3,6 +3,7 @@
 import hashlib
 import mmap
 from collections.abc import Callable, Sequence
+from functools import partial
 from importlib import resources
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -12,26 +13,49 @@ from quorate.kv.errors import CommandError
 from quorate.kv.lua import compiler, elementary, printing
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
+    ITEM_BYTES,
     Converter,
     as_line,
     error_text,
+    items_of,
+    lua_bytes,
+    new_table,
     read_result,
     word_of,
 )
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS, UNITS_PER_STEP, Host, LimitError
+from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.similar_strings import SimilarStrings
 from quorate.kv.replies import OK, ErrorReply, Reply
+from quorate.slices import in_parts, pause_point
 
-_CORE: Final = ("budget", "errors", "values", "arguments", "tables", "guards", "base", "loading")
+_CORE: Final = ("errors", "values", "arguments", "tables", "guards", "base", "loading")
 _LIBRARIES: Final = (
     *("bytes", "patterns", "format", "json_encoder", "json_decoder"),
     *("string", "table", "math", "bit", "struct", "cjson", "cmsgpack"),
 )
 _INTERFACE: Final = ("redis", "registration", "results")
 
+
+def _check_memory(size: float) -> None:
+    """Raises `OSError` unless a script could get this much memory. No page is touched.
+
+    If an allocation fails while lupa hands a value to Lua, the process hangs with the GIL held.
+    """
+    mmap.mmap(-1, int(size), flags=mmap.MAP_PRIVATE).close()
+
+
+def _too_much_memory(max_bytes: int) -> bytes:
+    return (
+        b"memory exceeds maximum allowed for a script (%d bytes): hold less at a time, or raise "
+        b"maxmemory" % max_bytes
+    )
+
+
 _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
-    b"prepare": compiler.prepare,
-    b"finish": compiler.finish,
+    b"pause": pause_point,
+    b"check_memory": lambda size: _check_memory(_SPARE_BYTES + size),
+    b"too_much_memory": _too_much_memory,
+    b"call_with_list": lambda call, words: call(*words.values()),
     b"error_text": error_text,
     b"sha1hex": lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
     b"lower": bytes.lower,
@@ -44,7 +68,13 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
 _RUN_UNITS: Final = 600
 _ARGUMENT_UNITS: Final = 20
 _MAX_CACHED_STEPS: Final = 4_000_000
-_NEEDED_BYTES: Final = 64 * 1024 * 1024
+_FREE_COMPILE_STEPS: Final = 200_000
+_UNTIDY_STEPS: Final = 200_000
+_SMALL_BYTES: Final = 64 * 1024
+_SPARE_BYTES: Final = 4 * 1024 * 1024
+"""From level 7 on, more is checked for when it is needed."""
+_LEVEL_6_BYTES: Final = 24 * 1024 * 1024
+_SHORT_STEPS: Final = 5_000
 _RUNS_PER_CHECK: Final = 32
 """To check for that memory takes a third of a short run, which uses up hardly any."""
 
@@ -61,20 +91,12 @@ def _no_attribute(*_: object) -> NoReturn:
     raise AttributeError("Lua has no access to attributes")
 
 
-def _check_memory() -> None:
-    """Raises `OSError` unless a script could get its memory. No page is touched.
-
-    If an allocation fails while lupa hands a value to Lua, the process hangs with the GIL held.
-    """
-    mmap.mmap(-1, _NEEDED_BYTES, flags=mmap.MAP_PRIVATE).close()
-
-
 class Runtime:
     """Runs one script at a time."""
 
     _host: Host
 
-    def __init__(self) -> None:
+    def __init__(self, rules: Rules) -> None:
         self._lua = LuaRuntime(
             encoding=None,
             register_eval=False,
@@ -83,18 +105,43 @@ class Runtime:
             attribute_filter=_no_attribute,
         )
         self._table = self._lua.table_from
+        self._units_per_step = rules.units_per_step
+        self._counts_memory = rules.counts_memory
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
         self._runs = 0  # short ones in a row
-        self._strings = SimilarStrings()
+        self._strings = SimilarStrings(counts_huge=rules.counts_memory)
         self._raised: BaseException | None = None
-        python = {**_HELPERS, b"call": self._call, b"may_call": self._may_call, b"log": self._log}
-        python |= {b"seed": self._seed, b"add_string": self._strings.add}
-        shared = {b"python": self._table(python), b"globals": self._table(), b"run": self._table()}
-        sandbox = self._table({**shared, b"UNITS_PER_STEP": UNITS_PER_STEP})
-        for name in (*_CORE, *_LIBRARIES, *_INTERFACE):
+        self._command_units = self._reply_bytes = 0  # of this run
+        sandbox = self._table(
+            {
+                b"python": self._table(self._helpers(rules)),
+                b"globals": self._table(),
+                b"run": self._table(),
+                b"UNITS_PER_STEP": rules.units_per_step,
+                b"MAX_WORDS": rules.max_words,
+                b"MAX_REPETITIONS": rules.max_repetitions,
+            }
+        )
+        for name in (*rules.first_files, *_CORE, *_LIBRARIES, *_INTERFACE, *rules.last_files):
             self._load(name, sandbox)
-        self._compile, self._run = self._load("running", sandbox)
+        self._compile, self._run, self._tidy = self._load("running", sandbox)
+        self._make_room = sandbox[b"make_room_for_reply"]
+
+    def _helpers(self, rules: Rules) -> dict[bytes, Callable[..., object]]:
+        return {
+            **_HELPERS,
+            b"prepare": partial(compiler.prepare, rules),
+            b"finish": partial(compiler.finish, rules),
+            b"call": self._call,
+            b"may_call": self._may_call,
+            b"log": self._log,
+            b"seed": self._seed,
+            b"checkpoint": self._checkpoint,
+            b"add_string": self._strings.add,
+            b"add_huge_string": self._strings.add_huge,
+            b"clear_strings": self._strings.clear,
+        }
 
     def _load(self, name: str, sandbox: object) -> Any:  # noqa: ANN401  # values of Lua
         source = resources.files(__package__).joinpath(f"{name}.lua").read_bytes()
@@ -104,7 +151,7 @@ class Runtime:
         compiled = self._cache.get((source, is_library))
         if compiled is not None:
             return compiled
-        _check_memory()
+        _check_memory(_SPARE_BYTES)
         text = b"".join(source.partition(b"\n")[1:]) if source.startswith(b"#!") else source
         steps, problem, body, longest_code = self._compile(text, is_library)
         if problem is not None:
@@ -126,63 +173,96 @@ class Runtime:
         host: Host,
     ) -> Reply:
         """Does one of the tasks of `running.lua`, with keys and arguments."""
-        body, _, longest_code = self.compile(source, is_library=task != b"script")
+        body, compile_steps, longest_code = self.compile(source, is_library=task != b"script")
         if self._runs % _RUNS_PER_CHECK == 0:
-            _check_memory()
-        keys, arguments = words
-        units = (MAX_SCRIPT_STEPS - host.steps) * UNITS_PER_STEP - _RUN_UNITS
-        units -= _ARGUMENT_UNITS * (len(keys) + len(arguments))
-        units -= (sum(map(len, keys)) + sum(map(len, arguments))) // BYTES_PER_UNIT
-        for word in (*keys, *arguments):
-            units -= self._strings.add(word)
-            if units < 0:  # the run ends at once
-                keys = arguments = ()
-                break
+            _check_memory(_SPARE_BYTES if self._counts_memory else _LEVEL_6_BYTES)
+        first_steps = host.steps
+        # Few texts of this size fit the cache, so each run may have to compile it.
+        host.steps += max(0, compile_steps - _FREE_COMPILE_STEPS)
         self._host = host
         try:
+            units, keys, arguments = self._take_words(*words)
             left, limit, long_result, *result = self._run(
-                task, body, longest_code, units, name, self._table(keys), self._table(arguments)
+                task, body, longest_code, units, host.max_bytes, name, keys, arguments
             )
         finally:
             del self._host
             self._strings.clear()
             raised, self._raised = self._raised, None
-        if raised is not None:
-            raise raised
-        host.steps = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
-        self._runs = self._runs + 1 if host.steps < MAX_SCRIPT_STEPS // _RUNS_PER_CHECK else 0
-        if limit is not None:
-            raise LimitError(as_line(limit))
-        return read_result(iter(result) if long_result is None else long_result.values())
+        del keys, arguments
+        host.steps = host.max_steps - int(left) // self._units_per_step
+        steps = host.steps - first_steps
+        self._runs = self._runs + 1 if steps < _SHORT_STEPS else 0
+        try:
+            if raised is not None:
+                raise raised
+            if limit is not None:
+                raise LimitError(as_line(limit))
+            return read_result(iter(result) if long_result is None else items_of(long_result))
+        finally:
+            if steps > _UNTIDY_STEPS:  # arguments and result have outlived the collection in Lua
+                del long_result
+                self._tidy(True)
+
+    def _take_words(
+        self, keys: Sequence[bytes], arguments: Sequence[bytes]
+    ) -> tuple[int, object, object]:
+        """Returns the budget that is left, `KEYS` and `ARGV`."""
+        host, count = self._host, len(keys) + len(arguments)
+        size = sum(map(len, keys)) + sum(map(len, arguments))
+        units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
+        units -= _ARGUMENT_UNITS * count + size // BYTES_PER_UNIT
+        self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * count
+        if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
+            if self._reply_bytes > host.max_bytes:
+                raise LimitError(_too_much_memory(host.max_bytes).decode())
+            _check_memory(_SPARE_BYTES + self._reply_bytes)
+        for part in in_parts((*keys, *arguments)):
+            for word in part:
+                units -= self._strings.add(word)
+                if units < 0:  # the run ends at once
+                    return units, self._table(), self._table()
+        return units, new_table(self._table, keys), new_table(self._table, arguments)
 
     def _call(
         self, left: float, resp: int, *values: bytes | float
     ) -> tuple[int, bytes | None, object]:
         """Returns the price of a command, the kind of its reply (see `redis.lua`), and a value."""
         host = self._host
-        host.steps = before = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
+        host.steps = before = host.max_steps - int(left) // self._units_per_step
         words = [each if isinstance(each, bytes) else word_of(each) for each in values]
         try:
             reply = host.call(words)
         except BaseException as error:  # the budget may end before Lua has passed it on
             self._raised = error
             raise
-        units = (host.steps - before) * UNITS_PER_STEP
+        units = (host.steps - before) * self._units_per_step
+        self._command_units += units
         if type(reply) is int:
             return units, None, float(reply)
-        if type(reply) is bytes:
-            return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
         if reply == OK:
             return units, b"ok", b"OK"
+        if self._counts_memory:
+            size = lua_bytes(reply)
+            if size > _SMALL_BYTES and not self._make_room(size):
+                return units, None, None
+            self._reply_bytes += size
+        if type(reply) is bytes:
+            return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
         converter = Converter(self._table, self._strings, left - units, resp)
         value = converter.convert(reply)
         return units + converter.units, b"err" if type(reply) is ErrorReply else None, value
 
     def _may_call(self, left: float, *values: bytes | float) -> tuple[int, bool | None]:
         host = self._host
-        host.steps = before = MAX_SCRIPT_STEPS - int(left) // UNITS_PER_STEP
+        host.steps = before = host.max_steps - int(left) // self._units_per_step
         may = host.may_call([each if isinstance(each, bytes) else word_of(each) for each in values])
-        return (host.steps - before) * UNITS_PER_STEP, may
+        return (host.steps - before) * self._units_per_step, may
+
+    def _checkpoint(self) -> tuple[int, int]:
+        """Pauses. Returns the units of the commands so far, and the bytes that Lua was given."""
+        pause_point()
+        return self._command_units, self._reply_bytes
 
     def _seed(self) -> int:
         """Returns 48 bits. Without the hash, neighbouring seeds would give related numbers."""

@@ -5,7 +5,7 @@ from functools import cached_property
 from typing import Any
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua.host import Host, Registered
+from quorate.kv.lua.host import Host, Registered, Rules
 from quorate.kv.lua.runtime import Runtime
 from quorate.kv.replies import ErrorReply, Reply
 
@@ -17,10 +17,13 @@ class Sandbox:
     limit. An error of the running script is its reply. Exceptions of the host pass through.
     """
 
+    def __init__(self, rules: Rules) -> None:
+        self._rules = rules
+
     @cached_property
     def _runtime(self) -> Runtime:
         """Made on first use, so that a cluster without scripts has no state of Lua."""
-        return Runtime()
+        return Runtime(self._rules)
 
     def check(self, source: bytes, *, is_library: bool = False) -> int:
         """Compiles a source. Returns the steps that this takes without a cache."""

@@ -8,7 +8,8 @@ from typing import Final
 from zlib import crc32
 
 _HASHED_BYTES: Final = 32
-_MAX_BYTES: Final = 128 * 1024  # a run cannot pay for many longer ones
+_MAX_SAMPLED_BYTES: Final = 128 * 1024
+_HUGE_BYTES_PER_UNIT: Final = 256
 _COUNT_UNITS: Final = 30
 _COUNTED_BYTES_PER_UNIT: Final = 32
 _PAIR_BYTES: Final = 128
@@ -16,21 +17,42 @@ _COMPARED_BYTES_PER_UNIT: Final = 1024
 
 
 class SimilarStrings:
-    """The long strings of one run."""
+    """The long strings of one run.
 
-    def __init__(self) -> None:
-        self._checksums: dict[tuple[int, bytes], set[int]] = {}
+    Args:
+        counts_huge: whether strings above 128 KiB count. Level 6 cannot pay for many of them.
+    """
+
+    def __init__(self, *, counts_huge: bool) -> None:
+        self._counts_huge = counts_huge
+        # By length and hashed bytes. Most strings are alone, and a set would take 200 bytes.
+        self._checksums: dict[bytes, int | set[int]] = {}
+        self._huge_bytes: dict[int, int] = {}
 
     def add(self, text: bytes) -> int:
         """Returns the units for making a string."""
         size = len(text)
-        if not _HASHED_BYTES <= size <= _MAX_BYTES:
+        if size < _HASHED_BYTES:
             return 0
+        if size > _MAX_SAMPLED_BYTES:
+            return self.add_huge(size) if self._counts_huge else 0
         step = size // _HASHED_BYTES + 1
-        similar = self._checksums.setdefault((size, text[: step - 2 : -step]), set())
-        similar.add(crc32(text))
-        comparing = len(similar) * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
+        key, checksum = size.to_bytes(3) + text[: step - 2 : -step], crc32(text)
+        similar, count = self._checksums.setdefault(key, checksum), 1
+        if similar != checksum:
+            if isinstance(similar, int):
+                similar = self._checksums[key] = {similar}
+            similar.add(checksum)
+            count = len(similar)
+        comparing = count * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
         return _COUNT_UNITS + size // _COUNTED_BYTES_PER_UNIT + comparing
 
+    def add_huge(self, size: int) -> int:
+        """Like `add`, for a string that is too long to look at: all of its length count."""
+        earlier = self._huge_bytes.get(size, 0)
+        self._huge_bytes[size] = earlier + size
+        return earlier // _HUGE_BYTES_PER_UNIT
+
     def clear(self) -> None:
+        self._huge_bytes.clear()
         self._checksums.clear()

@@ -6,7 +6,7 @@ local to_string, to_long, to_int = arguments.string, arguments.long, arguments.i
 local compile, search = patterns.compile, patterns.search
 local capture, captures, join = patterns.capture, patterns.captures, sandbox.bytes.join
 local byte, char, find, match, sub = string.byte, string.char, string.find, string.match, string.sub
-local select, type = select, type
+local allocate, select, type = sandbox.allocate, select, type
 
 local MAX_VALUES = 8000 -- arguments and results of a function of C
 
@@ -29,7 +29,7 @@ function library.sub(...)
   text, first = to_string(text, 1, "sub", count), to_long(first, 2, "sub", count)
   first, last = clip(#text, first, last == nil and -1 or to_long(last, 3, "sub", count))
   if first > last then return "" end
-  if last - first > 32 then charge((last - first) / 8) end
+  if last - first > 32 then allocate((last - first) / 8) end
   return (sandbox.made(sub(text, first, last)))
 end
 
@@ -73,7 +73,7 @@ function library.rep(...)
   local count, text, times = select("#", ...), ...
   text, times = to_string(text, 1, "rep", count), to_int(times, 2, "rep", count)
   if times <= 0 or text == "" then return "" end
-  charge(15 + times * (#text + 1) / 4)
+  allocate(15 + times * (#text + 1) / 4)
   return string.rep(text, times)
 end
 
@@ -119,7 +119,7 @@ end
 
 local function iterate(name, count, text, source)
   text, source = search_arguments(name, count, text, source)
-  charge(30 + #source / 8)
+  allocate(30 + #source / 8)
   local pattern = compile(sub(source, 1, 1) == "^" and "%" .. source or source) -- no anchor here
   local from = 1
   return function()
@@ -136,7 +136,7 @@ end
 
 -- Returns the texts and the numbers of captures that a replacement consists of.
 local function parse_template(template)
-  charge(20 + #template / 8)
+  allocate(20 + #template / 8)
   local parts, at = {}, 1
   while at <= #template do
     local found = find(template, "%", at, true) or #template + 1
@@ -169,7 +169,7 @@ function library.gsub(...)
   end
   local pattern = compile(source)
   if pattern.is_anchored and limit > 1 then limit = 1 end
-  charge(30 + #text / 8)
+  allocate(30 + #text / 8)
   local pieces, filled, copied, from, matches = {}, 0, 1, 1, 0
   while matches < limit do
     local at, after = search(pattern, text, from)

@@ -4,7 +4,7 @@ local sandbox = ...
 local arguments, bytes = sandbox.arguments, sandbox.bytes
 local bad_argument, charge, fail = sandbox.bad_argument, sandbox.charge, sandbox.fail
 local byte, find, rep, reverse = string.byte, string.find, string.rep, string.reverse
-local sub, select, band = string.sub, select, sandbox.globals.bit.band
+local allocate, sub, select, band = sandbox.allocate, string.sub, select, sandbox.globals.bit.band
 
 local MAX_INTEGER_SIZE = 32
 local MAX_VALUES = 8000 -- arguments and results of a function of C
@@ -70,7 +70,7 @@ local function pack_field(reader, option, size, value, position)
   if option == "c" or option == "s" then
     value = arguments.string(value, position, "pack", position)
     if #value < size then bad_argument(position + 1, "pack", "string too short") end
-    charge(15 + (size == 0 and #value or size) / 8)
+    allocate(15 + (size == 0 and #value or size) / 8)
     return option == "s" and value .. "\0" or size == 0 and value or sub(value, 1, size)
   end
   local field
@@ -140,7 +140,7 @@ function library.unpack(...)
     if not SIZES[option] then
       configure(reader, option)
     elseif option ~= "x" then
-      charge(15 + size / 8)
+      allocate(15 + size / 8)
       local field = sandbox.made(sub(data, offset + 1, offset + size))
       local is_text = option == "c" or option == "s"
       values[#values + 1] = is_text and field or unpack_number(reader, option, field)

@@ -4,7 +4,7 @@ local sandbox = ...
 local arguments, charge, fail = sandbox.arguments, sandbox.charge, sandbox.fail
 local check, to_int, check_writable = arguments.check, arguments.int, sandbox.check_writable
 local concat, insert, remove = table.concat, table.insert, table.remove
-local rawget, rawset, select, type = rawget, rawset, select, type
+local allocate, rawget, rawset, select, type = sandbox.allocate, rawget, rawset, select, type
 
 local HOLE_PRICE = 30
 local BAD_ORDER = "invalid order function for sorting"
@@ -29,7 +29,7 @@ function library.concat(...)
     end
     pieces[index - first + 1], size = piece, size + #piece
   end
-  charge(30 + #pieces * (3 + #separator / 2) + size / 4)
+  allocate(30 + #pieces * (3 + #separator / 2) + size / 4)
   return (sandbox.made(concat(pieces, separator)))
 end
 

@@ -1,6 +1,6 @@
 -- Operations on values that are charged by their size, and are the same on every machine.
 local sandbox = ...
-local charge = sandbox.charge
+local allocate, charge = sandbox.allocate, sandbox.charge
 local type, tonumber = type, tonumber
 
 local HASHED_BYTES, FREE_BYTES, PYTHON_UNITS = 32, 32768, 60
@@ -48,5 +48,5 @@ function sandbox.spread(count)
     charge(run.passes * (count - run.widest) / 4)
     run.widest = count
   end
-  charge(4 * count)
+  allocate(4 * count)
 end
