@@ -4,14 +4,14 @@ import resource
 import sys
 from pathlib import Path
 
-from tests.kv.lua_host import EchoHost, Level6Host, run, run_at_level_6
+from tests.kv.lua_host import EchoHost, run, run_at_level_6
 
 FUNCTIONS = f"""local function g() end
     local function f() local s = ('x'):rep(1e5) redis.call('limit') return s{"..s" * 99} end """
 LIMITS = resource.getrlimit(resource.RLIMIT_AS)
 
 
-class LimitingHost(Level6Host):
+class LimitingHost(EchoHost):
     def call(self, _):
         size = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
         resource.setrlimit(resource.RLIMIT_AS, (size + 4_000_000, LIMITS[1]))

@@ -10,6 +10,7 @@ from quorate.kv.replies import NULL_ARRAY, OK
 from quorate.kv.script_store import MAX_EVALUATED_SCRIPTS, MAX_FUNCTIONS, sha_of
 
 ENDLESS = "redis.call('INCR', 'n') while true do end"
+TOO_MUCH = "string.rep('x', 2e9)"
 
 
 @needs_redis(7, 2)
@@ -101,7 +102,7 @@ def test_scripts_of_a_transaction_share_a_budget_at_level_6():
     assert "too many scripts" in last.text
 
 
-@pytest.mark.parametrize("ending", ["while true do end", "local t = {} t[1] = t return t"])
+@pytest.mark.parametrize("ending", [TOO_MUCH, "local t = {} t[1] = t return t"])
 def test_error_at_a_limit_says_that_nothing_took_effect(ending):
     """Other errors of a script leave its writes in place, so a caller has to tell them apart."""
     server = Server()
@@ -123,7 +124,7 @@ def test_script_with_a_refused_reply_is_undone():
 def test_watch_sees_only_writes_that_stand():
     server = Server()
     watched = [(0, b"n", *server.watch(b"n")[0])]
-    server.write("EVAL", ENDLESS, 0)
+    server.write("EVAL", f"redis.call('INCR', 'n') {TOO_MUCH}", 0)
     assert server.transact(watched=watched) == []
     server.write("EVAL", "redis.call('INCR', 'n') error('mine')", 0)
     assert server.transact(watched=watched) == NULL_ARRAY
