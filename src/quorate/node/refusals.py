@@ -40,7 +40,7 @@ LIMITS = {
     "maxmemory": Limit(
         "OOM command not allowed|^-OOM ", "remove keys, or raise it with CONFIG SET maxmemory"
     ),
-    "script-memory": Limit("memory exceeds maximum", "let the script hold less data at a time"),
+    "script-memory": Limit("memory exceeds maximum", "hold less in one script, or raise maxmemory"),
     "key-size": Limit("key exceeds maximum", "use shorter keys, or raise --max-key-bytes"),
     "string-size": Limit("string exceeds maximum", "split the value, or raise --max-value-bytes"),
     "reply-size": Limit("reply exceeds maximum", "read the data in parts"),
@@ -50,6 +50,10 @@ LIMITS = {
     "transaction-size": Limit(
         "transaction (?:exceeds maximum|has more than)",
         "split the transaction, or send a pipeline without MULTI",
+    ),
+    "pipeline-size": Limit(
+        "pipeline exceeds maximum",
+        "send shorter pipelines, free space on the disk, or raise --max-spool-bytes",
     ),
     "other": Limit("exceeds? maximum", "the error names the limit; see docs/limits.md"),
 }
