@@ -55,6 +55,11 @@ class Server:
         transaction = Transaction("", [Watched(*each) for each in watched], numbered)
         return decode_reply(self.machine.apply(encode_request(transaction)))
 
+    def apply(self, request):
+        """Returns the reply to a request that is no command, such as a setting."""
+        self.enter()
+        return decode_reply(self.machine.apply(encode_request(request)))
+
     def watch(self, *keys):
         """Returns what `WATCH` learns of each key."""
         return self.machine.query(Query(INTERNAL.commands[b"WATCH"], [b"WATCH", *keys]))

@@ -8,6 +8,7 @@ from quorate.kv.database import Clock, Database
 from quorate.kv.hashed_dict import LAST_TAKEN
 from quorate.kv.journal import Journal
 from quorate.kv.keyspace import MAX_FREED, Random
+from quorate.kv.ledger import Ledger
 from quorate.kv.replies import OK, ErrorReply
 
 
@@ -123,7 +124,7 @@ def test_last_of_many_expired_keys_are_freed_a_few_at_a_time(server, monkeypatch
 @pytest.mark.parametrize("count", [500, 20_000])
 def test_random_key_among_many_expired_ones(count):
     clock = Clock()
-    database = Database(clock, [], Journal())
+    database = Database(clock, Ledger(), Journal())
     for number in range(count):
         database.set(b"%d" % number, b"v", deadline_ms=1)
     database.set(b"stays", b"v")
@@ -206,7 +207,7 @@ def test_incrby_of_no_integer(server, value, increment, reply):
 
 
 def test_counts_of_a_database():
-    database = Database(clock := Clock(), [], Journal())
+    database = Database(clock := Clock(), Ledger(), Journal())
     assert database.counts() == (0, 0, 0)
     for number in range(100):
         database.set(b"%d" % number, b"v", None if number < 10 else 1000 + number)

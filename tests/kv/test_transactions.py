@@ -8,7 +8,7 @@ from tests.kv.test_like_redis import commands, keys, run
 
 from quorate.kv import bits
 from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply
-from quorate.kv.transactions import MAX_REPLY_BYTES, MAX_WORK
+from quorate.kv.transaction_budget import MAX_REPLY_BYTES, MAX_WORK
 
 
 def watch(server, *names, database=0):
@@ -51,8 +51,8 @@ def test_malformed_transaction():
     assert server.read("DBSIZE") == 0
 
 
-def test_limit_on_replies():
-    server = Server(max_value_bytes=MAX_REPLY_BYTES)
+def test_limit_on_replies_of_level_6():
+    server = Server(6, max_value_bytes=MAX_REPLY_BYTES)
     half = b"x" * (MAX_REPLY_BYTES // 2 + 1)
     server.write("SET", "k", half)
     too_large = ErrorReply("ERR", f"reply exceeds maximum allowed size ({len(half) - 2} bytes)")
@@ -60,9 +60,9 @@ def test_limit_on_replies():
     assert server.transact(*calls) == [half, too_large, too_large, len(half)]
 
 
-def test_limit_on_work():
+def test_limit_on_work_of_level_6():
     """Ten thousand such commands would keep all nodes from doing anything else."""
-    server = Server(max_value_bytes=MAX_WORK)
+    server = Server(6, max_value_bytes=MAX_WORK)
     length = MAX_WORK // 5 - 1000
     server.write("SETRANGE", "k", length - 1, b"\x01")
     replies = server.transact(*[("BITCOUNT", "k")] * 6, ("KEYS", "*"), ("INCR", "n"))
@@ -71,7 +71,7 @@ def test_limit_on_work():
 
 
 def test_limit_on_work_with_bits():
-    server = Server(max_value_bytes=MAX_WORK)
+    server = Server(6, max_value_bytes=MAX_WORK)
     server.write("SETRANGE", "k", bits.MAX_WORK // 2, b"\x01")
     refusal = f"this looks at {bits.MAX_WORK + 2} bytes, and at most {bits.MAX_WORK} are allowed"
     assert server.write("BITOP", "OR", "new", "k", "k").text == refusal

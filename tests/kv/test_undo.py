@@ -1,6 +1,7 @@
-"""A script that reaches a limit leaves no trace: its server equals one that never ran it."""
+"""A script or transaction that reaches a limit leaves no trace, as if it had never run."""
 
 import tracemalloc
+from itertools import accumulate
 
 import pytest
 from hypothesis import given, settings
@@ -10,8 +11,6 @@ from tests.kv.generated import geo, hashes, hyperloglogs, lists, sets, sorted_se
 from tests.kv.server import Server
 
 from quorate.kv.hyperloglog_format import DENSE_BYTES
-from quorate.kv.keys import INTERNAL
-from quorate.kv.query import Query
 
 UNDONE = """
 local at = 1
@@ -20,7 +19,7 @@ while ARGV[at] do
   at = at + ARGV[at] + 1
 end
 redis.call('SADD', 'last', 1)
-redis.pcall('SRANDMEMBER', 'last', -1000000)
+redis.pcall('SRANDMEMBER', 'last', -100000000)
 """
 
 one_of = st.sampled_from
@@ -73,7 +72,15 @@ def filling(kind, key, length):
 
 def run_undone(server, calls):
     reply = server.write("EVAL", UNDONE, 0, *flat([(len(words), words) for words in calls]))
-    assert "budget" in reply.text
+    assert "undone" in reply.text
+
+
+def run_aborted(server, calls):
+    """A transaction has no effective `SELECT`: each call names its database."""
+    calls = [*calls, ("EVAL", "redis.call('DEL', 'a')", 0), ("SADD", "last", 1)]
+    databases = [*accumulate(calls, lambda n, w: w[1] if w[0] == "SELECT" else n, initial=0)]
+    last = ("SRANDMEMBER", "last", -100_000_000)
+    assert server.transact(*calls, last, databases=databases).code == "EXECABORT"
 
 
 def state(server):
@@ -81,18 +88,15 @@ def state(server):
     return (
         machine.digest(),
         machine.next_deadline_ms,
-        [
-            machine.query(Query(INTERNAL.commands[name], [name]))
-            for name in (b"MEMORY", b"KEYSPACE")
-        ],
+        machine.figures(is_entry_open=False),
         [server.read("ZRANGE", key, 0, -1) for key in KEYS],
     )
 
 
-def check_undo(kind, data):
+def check_undo(kind, level, run, data):
     commands = one_of([on_keys, ON_TYPES[kind], ON_TYPES[kind]]).flatmap(lambda each: each)
     calls = st.lists(commands, min_size=3, max_size=10)
-    server, twin = Server(), Server()
+    server, twin = Server(level), Server(level)
 
     def on_both(calls, *, after_ms):
         twin.now_ms = server.now_ms = server.now_ms + after_ms
@@ -105,24 +109,27 @@ def check_undo(kind, data):
     on_both(data.draw(st.lists(commands, max_size=3)), after_ms=data.draw(one_of([0, 2])))
     digest = server.machine.digest()
     snapshot = server.machine.snapshot() if data.draw(st.booleans()) else None
-    run_undone(server, data.draw(calls))
+    run(server, data.draw(calls))
     twin.enter()
     while server.machine.free():
         pass
     assert state(server) == state(twin)
+    if data.draw(st.booleans()):
+        twin = twin.restart()
     on_both(data.draw(calls), after_ms=60)
     assert state(server) == state(twin)
     if snapshot is not None:
         assert server.restored(snapshot).machine.digest() == digest
 
 
-@pytest.mark.parametrize("examples", [5, pytest.param(60, marks=pytest.mark.long)])
+@pytest.mark.parametrize("examples", [2, pytest.param(30, marks=pytest.mark.long)])
 @pytest.mark.parametrize("kind", ON_TYPES)
-def test_generated_commands_are_undone(kind, examples):
+@pytest.mark.parametrize(("level", "run"), [(6, run_undone), (7, run_undone), (7, run_aborted)])
+def test_generated_commands_are_undone(kind, level, run, examples):
     @settings(deadline=None, max_examples=examples)
     @given(st.data())
     def check(data):
-        check_undo(kind, data)
+        check_undo(kind, level, run, data)
 
     check()
 

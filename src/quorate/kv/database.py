@@ -5,7 +5,7 @@ keys with each entry of the log (`free_expired`). That is part of the replicated
 frees the same keys with the same entry, so all of them have the same keys in the same order.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
@@ -18,18 +18,22 @@ from quorate.kv.collection import Collection
 from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import END, HashedDict
-from quorate.kv.journal import Journal
+from quorate.kv.journal import RECORD_BYTES, RECORDS_PER_PAUSE, Journal
+from quorate.kv.ledger import Ledger
 from quorate.kv.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
+from quorate.kv.string_parts import copy_string
 from quorate.kv.values import (
     Expiring,
     Growing,
     Kept,
     Leftovers,
+    Packed,
     Stored,
     String,
     Value,
     with_deadline,
 )
+from quorate.slices import pause_point
 
 NEVER = 2**63
 """Later than any deadline."""
@@ -37,6 +41,8 @@ _TIME_BYTES = 8
 _CHANGE_SHIFT: Final = (
     20  # 12 bits of 32: few keys that change share a place with one that is watched
 )
+_SHORT_BYTES: Final = 256
+"""The journal keeps a string up to this length whole, as it does a packed collection."""
 _DRAWS = 5
 _SAMPLES = 16
 _SEARCHED = 3_000
@@ -83,7 +89,7 @@ class Database:
 
     Args:
         clock: of all databases of a server.
-        removed: gets large values that were removed, so that their memory is freed in steps.
+        ledger: of all databases of a server.
         journal: of all databases of a server.
 
     Attributes:
@@ -97,9 +103,12 @@ class Database:
         "_deadlines",
         "_field_deadlines",
         "_journal",
+        "_ledger",
         "_mean_ttl_ms",
+        "_originals",
         "_recorded",
-        "_removed",
+        "_recorded_changes",
+        "_recorded_places",
         "_values",
         "_walk",
         "_walks",
@@ -107,16 +116,17 @@ class Database:
         "size",
     )
 
-    def __init__(
-        self, clock: Clock, removed: list[Collection | Leftovers], journal: Journal
-    ) -> None:
+    def __init__(self, clock: Clock, ledger: Ledger, journal: Journal) -> None:
         self._journal = journal
-        # What each changed key held, and its index in the `Changes.of_some` of that moment.
-        self._recorded: dict[bytes, tuple[Stored | None, dict[int, int], int | None]] = {}
+        self._recorded: dict[bytes, Stored | None] = {}  # what each changed key held
+        # The recorded keys that hold an original (see `journal`) that is neither short nor packed.
+        self._originals: set[bytes] = set()
+        self._recorded_changes: Changes | None = None
+        self._recorded_places: dict[int, int | None] = {}
         self.changes = Changes()
         self.size = 0
         self._clock = clock
-        self._removed = removed
+        self._ledger = ledger
         self._walk: ReferenceType[DatabaseWalk] | None = None
         self._walks = 0
         # Time and key as one string, which takes less memory than a tuple and never occupies the
@@ -162,7 +172,7 @@ class Database:
     def set(self, key: bytes, value: Value, deadline_ms: int | None = None) -> None:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
         if self._journal.is_open:
-            self._record(key)
+            value = self._record_replacement(key, value)
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
         if type(value) is not bytes:
@@ -171,23 +181,29 @@ class Database:
         if deadline_ms is not None:
             old = self._values.set_by_hash(key_hash, key, Expiring(value, deadline_ms))
             self._move_deadline(key, old, deadline_ms)
-            self.size += KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value)
+            self._grow(KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value))
             if old is not None:
                 self._uncount(key, old)
             return
         old = self._values.set_by_hash(key_hash, key, value)
         if type(old) is bytes:  # by far the most frequent
-            self.size += len(value) - len(old)
+            self._grow(len(value) - len(old))
             return
-        self.size += KEY_BYTES + len(key) + len(value)
+        self._grow(KEY_BYTES + len(key) + len(value))
         if old is not None:
             self._forget(key, old)
+
+    def _grow(self, size: int) -> None:
+        self.size += size
+        self._ledger.size += size
 
     def update(self, key: bytes, value: Collection) -> None:
         """Stores a collection after `prepare_change` and the change, or a new one.
 
         The key keeps its time to live. An empty collection removes it.
         """
+        if self._journal.is_open:
+            self._record_replacement(key, value)
         if not len(value):
             self.delete(key)
             return
@@ -204,10 +220,12 @@ class Database:
         self._move_deadline(key, old, deadline_ms)
         if old is not None:
             self._uncount(key, old, value)
+        if self._walk is not None and isinstance(value, Collection) and not value.counted_bytes:
+            self._let_go(value)  # it is new
         kept: Kept = pack(value) if isinstance(value, Collection) else value
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
-        self.size += size_of(key, stored)
+        self._grow(size_of(key, stored))
         if isinstance(value, Hash) and value.deadlines is not None:
             value.counted_deadline_ms = value.next_deadline_ms
             self._field_deadlines.add(_due(value.counted_deadline_ms) + key)
@@ -225,7 +243,13 @@ class Database:
 
     def delete(self, key: bytes) -> bool:
         """Removes a key. Returns whether it existed."""
-        self._note_change(key)
+        if self._journal.is_open:
+            if key in self._values:
+                self._record(key)
+                self._release(key)
+            else:
+                self._record_place(key)
+        self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
         old = self._values.pop(key)
         if old is None:
             return False
@@ -241,7 +265,7 @@ class Database:
 
     def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Does all that `_forget` does but for the deadline of the key."""
-        self.size -= size_of(key, old)
+        self._grow(-size_of(key, old))
         value = old.value if isinstance(old, Expiring) else old
         if not isinstance(value, Collection):
             return
@@ -249,14 +273,17 @@ class Database:
             self._field_deadlines.remove(_due(value.counted_deadline_ms) + key)
             value.counted_deadline_ms = 0
         if value is not used_again:
+            if isinstance(value, Hash) and value.is_hashed:
+                self._note_change(key)  # also when it expires: that is part of level 2
             self._free_later(key, value)
 
-    def _free_later(self, key: bytes, value: Kept) -> None:
-        if isinstance(value, Hash) and value.is_hashed:
-            self._note_change(key)  # also when it expires: that is part of level 2
-        if isinstance(value, Collection) and len(value) > MAX_FREED_AT_ONCE:
+    def _free_later(self, key: bytes, value: Collection) -> None:
+        if len(value) > MAX_FREED_AT_ONCE:
             self._keep_for_walk(key, value)
-            self._removed.append(value)
+            if self._journal.has_left(value):
+                self._journal.removed.append(value)
+            else:
+                self._ledger.free_later(value, value.counted_bytes)
 
     @property
     def _is_walked(self) -> bool:
@@ -266,7 +293,7 @@ class Database:
         """To be called before a value changes in place, so that a snapshot has the old one."""
         self._note_change(key)
         self._keep_for_walk(key, value)
-        if self._journal.is_open and isinstance(value, Collection):
+        if self._originals and key in self._originals and isinstance(value, Collection):
             self._journal.add_collection(value)
 
     def _keep_for_walk(self, key: bytes, value: Value) -> None:
@@ -294,52 +321,59 @@ class Database:
         return len(self._values) - expired, expiring, self._mean_ttl_ms if expiring else 0
 
     def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
-        """Returns the string in a key, filled up with zeros to this length.
+        """Returns the string in a key, filled up with zeros to this length. It may pause.
 
         The parts, each from one position to before another, may be overwritten in place.
         """
-        growing = self._growing(key)
-        if self._journal.is_open:
-            for start, stop in parts:
-                self._journal.add_bytes(growing, start, stop)
+        growing = self._growing(key, parts)
         if length > len(growing):
-            self.size += length - len(growing)
-            growing.extend(bytes(length - len(growing)))
+            self._grow(length - len(growing))
+            growing.pad(length)
         return growing
 
-    def _growing(self, key: bytes) -> Growing:
+    def _growing(self, key: bytes, parts: list[tuple[int, int]]) -> Growing:
+        value = self.get(key)
+        if value is None:
+            value = Growing(self._walks)
+            self.set(key, value)
+        elif not isinstance(value, Growing) or (value.walks != self._walks and self._is_walked):
+            assert isinstance(value, String)
+            # No change of the content. So it is not recorded, and the journal keeps no second copy.
+            value = Growing.copy_of(value, self._walks)
+            deadline_ms = self.deadline(key)
+            self._values.set(key, value if deadline_ms is None else Expiring(value, deadline_ms))
         self._note_change(key)
-        old = self.get(key)
-        if type(old) is Growing and (old.walks == self._walks or not self._is_walked):
-            return old
-        assert old is None or isinstance(old, String)
-        growing = Growing(old or b"", self._walks)
-        self.set(key, growing, None if old is None else self.deadline(key))
-        return growing
+        if self._originals and key in self._originals:
+            self._journal.add_bytes(value, parts)
+        return value
 
     def append(self, key: bytes, value: bytes) -> int:
         """Appends to the string in a key, which begins empty. Returns the new length."""
-        growing = self._growing(key)
-        if self._journal.is_open:
-            self._journal.add_bytes(growing, 0, 0)
+        growing = self._growing(key, [])
         growing += value
-        self.size += len(value)
+        self._grow(len(value))
         return len(growing)
 
     def rename(self, key: bytes, new: bytes) -> None:
         """Gives an existing value another key, with its time to live."""
-        self.set(new, *self._take_out(key))
+        value, deadline_ms, is_original = self._take_out(key)
+        self._put_in(new, value, deadline_ms, is_original=is_original)
 
     def move(self, key: bytes, to: "Database") -> None:
         """Moves an existing key to another database, which does not have it."""
-        value, deadline_ms = self._take_out(key)
+        value, deadline_ms, is_original = self._take_out(key)
+        if is_original and isinstance(
+            value, String
+        ):  # whether it is copied differs between servers
+            self._journal.kept_bytes += len(value)
+            is_original = False
         if isinstance(value, Growing):  # the databases count their walks by themselves
-            value = bytes(value)
+            value = copy_string(value)
         to._let_go(value)  # noqa: SLF001 - of this class
-        to.set(key, value, deadline_ms)
+        to._put_in(key, value, deadline_ms, is_original=is_original)  # noqa: SLF001
 
-    def _take_out(self, key: bytes) -> tuple[Value, int | None]:
-        """Removes an existing key. Returns its value, which is used again, and its deadline."""
+    def _take_out(self, key: bytes) -> tuple[Value, int | None, bool]:
+        """Removes an existing key. Returns its value, its deadline, and if it is an original."""
         value, deadline_ms = self.get(key), self.deadline(key)
         assert value is not None
         self.prepare_change(key, value)
@@ -347,7 +381,19 @@ class Database:
         old = self._values.pop(key)
         assert old is not None
         self._forget(key, old, value)
-        return value, deadline_ms
+        is_original = key in self._originals
+        self._originals.discard(key)
+        return value, deadline_ms, is_original
+
+    def _put_in(
+        self, key: bytes, value: Value, deadline_ms: int | None, *, is_original: bool
+    ) -> None:
+        if self._journal.is_open:
+            self._record(key)
+            self._release(key)
+        self.set(key, value, deadline_ms)
+        if is_original:
+            self._originals.add(key)
 
     def _let_go(self, value: Value) -> None:
         if self._walk is not None and (walk := self._walk()) is not None:
@@ -384,35 +430,115 @@ class Database:
     # ------------------------------------------------------------------ for the journal
 
     def _record(self, key: bytes) -> None:
-        if not self._recorded:
+        """Records what a key holds, before its first change."""
+        if key in self._recorded:
+            return
+        self._record_place(key)
+        stored = self._values.get(key)
+        size = RECORD_BYTES + len(key)
+        if stored is not None:
+            value = stored.value if isinstance(stored, Expiring) else stored
+            if isinstance(value, Packed):
+                size += len(value.data)
+            elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
+                self._originals.add(key)
+            else:
+                size += len(value)
+                if isinstance(value, Growing):
+                    copy = bytes(value)
+                    stored = (
+                        Expiring(copy, stored.deadline_ms) if isinstance(stored, Expiring) else copy
+                    )
+        self._recorded[key] = stored
+        self._journal.kept_bytes += size
+
+    def _record_place(self, key: bytes) -> None:
+        """Records when the place of a key in `changes` has changed last."""
+        if self._recorded_changes is None:
+            self._recorded_changes = self.changes
             self._journal.databases.append(self)
-        if key not in self._recorded:
-            indices = self.changes.of_some
-            index = indices.get(crc32(key) >> _CHANGE_SHIFT)
-            self._recorded[key] = self._values.get(key), indices, index
+        place = crc32(key) >> _CHANGE_SHIFT
+        # Undo drops the `Changes` of a later swap as a whole.
+        if self._recorded_changes is self.changes and place not in self._recorded_places:
+            self._recorded_places[place] = self.changes.of_some.get(place)
+
+    def _original(self, key: bytes) -> Value | None:
+        """Returns the value of a key if it is an original, expired or not."""
+        stored = self._values.get(key) if key in self._originals else None
+        return None if stored is None else unpack(with_deadline(stored)[0])
+
+    def _release(self, key: bytes) -> None:
+        """Notes that the value of a recorded key is about to leave it."""
+        value = self._original(key)
+        if value is None:
+            return
+        self._originals.remove(key)
+        if isinstance(value, Collection):
+            self._journal.add_left(value)
+        else:
+            self._journal.kept_bytes += len(value)
+
+    def _record_replacement(self, key: bytes, value: Value) -> Value:
+        """Records that a key gets a value. Returns that value, or the original if it is equal."""
+        self._record(key)
+        if isinstance(value, Collection):
+            self._journal.count_members(value)
+        original = self._original(key)
+        if original is None:
+            return value
+        if isinstance(value, Collection):
+            if value is original and not value.is_small:
+                return value
+        # Which strings are one object differs between servers; which are equal does not.
+        elif value is original or (isinstance(original, String) and value == original):
+            return original
+        self._release(key)
+        return value
 
     def remove_recorded(self) -> None:
-        """Removes the keys that have changed, and leaves their values intact."""
-        for key in self._recorded:
+        """Removes the keys that have changed, and leaves the originals intact."""
+        for number, key in enumerate(self._recorded):
+            if number % RECORDS_PER_PAUSE == 0:
+                pause_point()
             stored = self._values.pop(key)
-            if stored is not None:
-                self._forget(key, stored, with_deadline(stored)[0])
+            if stored is None:
+                continue
+            value = with_deadline(stored)[0]
+            self._forget(key, stored, value)
+            if (
+                isinstance(value, Collection)
+                and len(value) > MAX_FREED_AT_ONCE
+                and not (key in self._originals or self._journal.has_left(value))
+            ):
+                self._ledger.free_later(value, value.counted_bytes)
 
     def restore_recorded(self) -> None:
         """Gives the removed keys what they held."""
-        while self._recorded:
-            key, (stored, indices, index) = self._recorded.popitem()  # the newest first
+        for number, (key, stored) in enumerate(self._recorded.items()):
+            if number % RECORDS_PER_PAUSE == 0:
+                pause_point()
             if isinstance(stored, Expiring):
                 self._replace(key, None, stored.value, stored.deadline_ms)
             elif stored is not None:
                 self._replace(key, None, stored, None)
+        assert self._recorded_changes is not None
+        indices = self._recorded_changes.of_some
+        for place, index in self._recorded_places.items():
             if index is None:
-                del indices[crc32(key) >> _CHANGE_SHIFT]
+                del indices[place]
             else:
-                indices[crc32(key) >> _CHANGE_SHIFT] = index
+                indices[place] = index
 
     def end_recording(self) -> None:
-        self._recorded.clear()
+        recorded = self._recorded
+        while len(recorded) > RECORDS_PER_PAUSE:
+            for _ in range(RECORDS_PER_PAUSE):
+                self._originals.discard(recorded.popitem()[0])
+            pause_point()
+        recorded.clear()
+        self._originals.clear()
+        self._recorded_places.clear()
+        self._recorded_changes = None
 
     # ------------------------------------------------------------------ all keys
 
@@ -431,6 +557,21 @@ class Database:
             if self._exists(stored):
                 found.append(key)
         return 0, found
+
+    def buckets(self) -> Iterator[Iterable[bytes]]:
+        """Yields all keys in groups that differ between servers, with those not freed yet."""
+        return self._values.buckets()
+
+    @property
+    def stored(self) -> tuple[int, int]:
+        """The number and the total length of the keys in `buckets`."""
+        return len(self._values), self._values.key_bytes
+
+    def existing(self, keys: list[bytes]) -> list[bytes]:
+        """Returns those keys of `buckets` that have not expired."""
+        if self._expired or self._field_deadlines:
+            return [key for key in keys if self.size_of(key) is not None]
+        return keys
 
     def beginning_with(self, start: bytes) -> list[bytes]:
         """Returns the keys that begin with these bytes, sorted."""
@@ -490,7 +631,7 @@ class Database:
         due = min(count, expired)
         self._are_many_expired = expired > LAST_EXPIRED or (self._are_many_expired and due == count)
         if due:
-            leftovers = Leftovers()
+            leftovers, size = Leftovers(), self.size
             deadlines = self._deadlines[:due]
             del self._deadlines[:due]
             for deadline in deadlines:
@@ -499,21 +640,23 @@ class Database:
                     self._uncount(key, old)
                     leftovers.append((deadline, key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
-                self._removed.append(leftovers)
+                self._ledger.free_later(leftovers, size - self.size)
         return due
 
     def free(self, count: int) -> bool:
         """Frees the memory of about `count` keys of a dropped database; returns if there is more.
 
-        Only walks that have begun may go on.
+        Only walks that have begun may go on. `size` falls, and that of the ledger stays.
         """
         for deadlines in (self._deadlines, self._field_deadlines):
             if deadlines:
                 del deadlines[-count:]
                 return True
         for key, stored in self._values.take(count):
-            if type(stored) is not bytes:
-                self._free_later(key, with_deadline(stored)[0])
+            self.size -= size_of(key, stored)
+            value = stored.value if isinstance(stored, Expiring) else stored
+            if isinstance(value, Collection):
+                self._free_later(key, value)
         return not self._values.is_taken
 
     # ------------------------------------------------------------------ snapshots

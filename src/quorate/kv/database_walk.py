@@ -19,7 +19,9 @@ class DatabaseWalk:
     def __init__(self, keys: Walk[Stored]) -> None:
         self._keys = keys
         self._kept: dict[int, tuple[Collection, Parts]] = {}  # by its id
-        self._let_go: dict[int, Value] = {}
+        # Ids alone, so that the values can be freed. The walk keeps its own values alive until it
+        # comes to them, so none of these can get such an id.
+        self._let_go: set[int] = set()
 
     def keep(self, key: bytes, value: Value) -> None:
         """Keeps a value that is about to change, if the walk has not come to its key yet."""
@@ -29,13 +31,13 @@ class DatabaseWalk:
             self._kept[id(value)] = value, value.walk()
 
     def let_go(self, value: Value) -> None:
-        """Notes that a value gets another key, under which it does not belong to the walk.
+        """Notes that a value is new or gets another key, under which it is no part of the walk.
 
-        The walk keeps it as it is under its old key, or has come to that already. Strings and
+        The walk keeps it as it is under an old key, or has come to that already. Strings and
         packed values need no note, because they are never kept.
         """
         if isinstance(value, Collection) and not value.is_small:
-            self._let_go[id(value)] = value
+            self._let_go.add(id(value))
 
     def __iter__(self) -> Iterator[list[Item]]:
         return self

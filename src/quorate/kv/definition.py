@@ -15,6 +15,7 @@ what the `Call` holds.
 """
 
 from collections.abc import Callable
+from zlib import crc32
 
 from quorate.kv.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.collection import COLLECTIONS_LEVEL
@@ -22,6 +23,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import NO_OPTIONS, Call
 from quorate.kv.replies import Reply
 from quorate.kv.syntax import Syntax
+from quorate.slices import PART_ITEMS, pause_point
 
 Run = Callable[..., Reply]
 """Takes a `Call` and the arguments."""
@@ -54,9 +56,11 @@ class Command:
         level: the least level of a cluster that has it.
         run: executes it; None for a command that concerns a connection or a node, not the data.
         is_write: whether it may change the data.
+        may_add_data: whether `maxmemory` refuses it.
         is_scripting: whether it runs or keeps scripts.
         is_slow: whether it may take some milliseconds.
         may_take_long: whether it is slow, or its time and its reply grow with a collection.
+        cost_key: names it in `ScriptNotes` if it may take long and is no script; else 0.
         value_option: with it, a write answers with the value that its only key had.
         categories: for permissions.
         subcommands: the categories of each, by names such as `client|id`.
@@ -86,9 +90,12 @@ class Command:
         self.level = level
         self.run = run
         self.is_write = run is not None and not {"write", "may_replicate"}.isdisjoint(self.flags)
+        self.may_add_data = "denyoom" in self.flags
         self.is_scripting = group == "scripting"
         self.is_slow = is_slow
         self.may_take_long = is_slow or (level >= COLLECTIONS_LEVEL and "fast" not in self.flags)
+        is_estimated = self.may_take_long and not self.is_scripting
+        self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
         self.value_option = value_option
         self.categories = categories_of(f"{flags} {group}")
         self.subcommands = {
@@ -115,7 +122,12 @@ class Command:
         if self._find_keys is not None:
             return self._find_keys(words)
         rights, last = self._rights, len(self._rights) - 1
-        return [(key, rights[min(n, last)]) for n, key in enumerate(self.syntax.keys_of(words))]
+        keys = self.syntax.keys_of(words)
+        used = [(key, rights[min(n, last)]) for n, key in enumerate(keys[:PART_ITEMS])]
+        for start in range(PART_ITEMS, len(keys), PART_ITEMS):
+            pause_point()
+            used += [(key, rights[last]) for key in keys[start : start + PART_ITEMS]]
+        return used
 
     def returned_key(self, words: list[bytes]) -> bytes | None:
         """Returns the key if this write answers with the value that the key had."""
@@ -145,6 +157,16 @@ class Command:
             return self.run(call, *words[1:])
         arguments, call.options = self.syntax.parse(words)
         return self.run(call, *arguments)
+
+    def execute_in_entry(self, call: Call, words: list[bytes]) -> Reply:
+        """Does what `execute` does, and notes the work for the node's estimates."""
+        if not self.cost_key:
+            return self.execute(call, words)
+        steps = call.steps
+        try:
+            return self.execute(call, words)
+        finally:
+            call.keyspace.scripts.notes.add_run(self.cost_key, call.steps - steps)
 
 
 class Family:

@@ -1,5 +1,6 @@
 """All databases of a server, and what a command gets beside its arguments."""
 
+from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeVar
 
@@ -8,9 +9,10 @@ from quorate.kv.collection import Collection
 from quorate.kv.database import NEVER, Clock, Database
 from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.journal import Journal
+from quorate.kv.ledger import Ledger
 from quorate.kv.script_store import ScriptStore
 from quorate.kv.syntax import Options
-from quorate.kv.values import Leftovers, wrong_type
+from quorate.kv.values import wrong_type
 from quorate.kv.work import (
     DEFAULT_MAX_WORK_MS,
     LEVEL_5_MAX_STEPS,
@@ -34,10 +36,13 @@ MAX_FREED = 200
 """With one entry no more are freed, however long after the one before it comes."""
 FREED_PER_STEP = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
-_WAITING_VALUES = 64
+MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
+"""Data and removed values together may take this much more than the data took before."""
+_DATABASE_BYTES: Final = 8 * 1024
 
-_STEPS_PER_PAUSE: Final = 5_000
+STEPS_PER_PAUSE: Final = 5_000
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
+_LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
 
@@ -86,8 +91,10 @@ class Keyspace:
         scripts: and libraries of functions.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
-        is_max_memory_chosen: whether `max_memory` was set at level 7 or later, to 0 too.
+        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, to 0 too.
+        is_max_memory_proposed: whether it is a default that a leader has proposed.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
+        must_undo: whether an inner recording has asked for the undo of the outermost one.
         expired_keys: how many were freed; no part of the replicated state.
     """
 
@@ -95,33 +102,47 @@ class Keyspace:
         self.max_value_bytes = max_value_bytes
         self.max_memory = 0
         self.is_max_memory_chosen = False
+        self.is_max_memory_proposed = False
         self.max_work_ms = DEFAULT_MAX_WORK_MS
         self.expired_keys = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
-        self._removed: list[Collection | Leftovers] = []
-        self._dropped: list[Database] = []
+        self.must_undo = False
+        self._ledger = Ledger()
+        self._dropped: deque[Database] = deque()
+        self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
-        self._marks = (0, 0, NEVER)
+        self._recordings = 0
+        self._old_size = 0
+        self._old_next_ms = NEVER
+        self._recorded_drops: list[Database] = []
         self._old_databases: list[tuple[Database, Changes]] = []
         self.databases = [
-            Database(self.clock, self._removed, self._journal) for _ in range(DATABASES)
+            Database(self.clock, self._ledger, self._journal) for _ in range(DATABASES)
         ]
 
     @property
     def size(self) -> int:
         """The computed memory of all keys, in bytes."""
-        return sum(database.size for database in self.databases)
+        return self._ledger.size
 
     @property
     def is_full(self) -> bool:
         """Whether `max_memory` refuses writes."""
-        return 0 < self.max_memory < self.size
+        return 0 < self.max_memory < self._ledger.size
 
     def has_room_for(self, size: int) -> bool:
-        """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`."""
+        """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`.
+
+        What a recording keeps alive counts, and it may always keep what there was at its beginning.
+        """
         limit = self.max_memory
-        return not limit or self.size + size <= limit + max(_LEAST_MARGIN_BYTES, limit // 8)
+        if not limit:
+            return True
+        most = limit + max(_LEAST_MARGIN_BYTES, limit // 8)
+        if self._recordings:
+            most = max(most, self._old_size)
+        return self._ledger.size + self._journal.kept_bytes + size <= most
 
     @property
     def max_reply_bytes(self) -> int:
@@ -150,31 +171,57 @@ class Keyspace:
             if only not in (None, database):
                 continue
             if not database.is_unused:
-                self._dropped.append(database)
-                self.databases[number] = Database(self.clock, self._removed, self._journal)
+                self._ledger.size -= database.size
+                if self._journal.is_open:
+                    self._recorded_drops.append(database)
+                    self._journal.kept_bytes += database.size
+                else:
+                    self._drop(database)
+                self.databases[number] = Database(self.clock, self._ledger, self._journal)
             self.databases[number].note_change_of_all()
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 
+    def _drop(self, database: Database) -> None:
+        self._dropped.append(database)
+        self._ledger.waiting_bytes += _DATABASE_BYTES + database.size
+
     def begin_recording(self) -> None:
-        """Records all changes for `undo`. Neither `enter`, `free` nor a snapshot comes between."""
-        self._journal.is_open = True
-        self._marks = len(self._removed), len(self._dropped), self.clock.next_ms
+        """Records all changes for `undo`. Neither `enter` nor a snapshot comes between.
+
+        Recordings nest, and only the outermost one can be undone.
+        """
+        self._recordings += 1
+        if self._recordings == 1:
+            self._journal.is_open = True
+            self.must_undo = False
+            self._old_size, self._old_next_ms = self._ledger.size, self.clock.next_ms
 
     def _record_databases(self) -> None:
         if self._journal.is_open and not self._old_databases:
             self._old_databases = [(each, each.changes) for each in self.databases]
 
     def undo(self) -> None:
-        """Takes back all changes since `begin_recording`."""
+        """Takes back all changes since `begin_recording`; an inner recording sets `must_undo`."""
+        if self._recordings > 1:
+            self.must_undo = True
+            return
         self._journal.undo()
         for number, (database, changes) in enumerate(self._old_databases):
             self.databases[number], database.changes = database, changes
-        removed, dropped, self.clock.next_ms = self._marks
-        del self._removed[removed:]
-        del self._dropped[dropped:]
+        self._recorded_drops.clear()
+        self._ledger.size, self.clock.next_ms = self._old_size, self._old_next_ms
 
     def end_recording(self) -> None:
+        self._recordings -= 1
+        if self._recordings:
+            return
         self._journal.close()
+        removed = self._journal.removed
+        while removed:
+            value = removed.pop()
+            self._ledger.free_later(value, value.counted_bytes)
+        while self._recorded_drops:
+            self._drop(self._recorded_drops.pop())
         self._old_databases.clear()
 
     @property
@@ -198,14 +245,28 @@ class Keyspace:
 
     def free(self) -> bool:
         """Frees some keys of dropped databases or large values. Returns whether there are more."""
-        removed, dropped = self._removed, self._dropped
-        if not removed and dropped and not dropped[0].free(FREED_PER_STEP):
-            del dropped[0]
-        # More steps while many values wait: else commands could remove them faster than this.
-        for _ in range(1 + max(0, len(removed) - _WAITING_VALUES)):
-            if removed and not removed[0].free(FREED_PER_STEP):
-                del removed[0]
-        return bool(removed or dropped)
+        ledger, dropped = self._ledger, self._dropped
+        if not ledger.removed and dropped:
+            database = dropped[0]
+            size = database.size
+            if not database.free(FREED_PER_STEP):
+                dropped.popleft()
+                size += _DATABASE_BYTES
+            ledger.waiting_bytes -= size - database.size
+        ledger.free(FREED_PER_STEP)
+        return bool(ledger.removed or dropped)
+
+    def free_excess(self, needed: int = 0) -> None:
+        """Frees removed values until this many bytes fit into the memory that the data had before.
+
+        So a large value is freed at leisure, unless new data takes its place sooner. It may pause.
+        """
+        ledger = self._ledger
+        while ledger.waiting_bytes:
+            if ledger.size + ledger.waiting_bytes + needed <= self._most_bytes or not self.free():
+                return
+            pause_point()
+        self._most_bytes = ledger.size + MAX_EXCESS_BYTES
 
 
 class Call:
@@ -213,6 +274,7 @@ class Call:
 
     Args:
         keyspace: all databases.
+        steps_per_pause: this much counted work lies between two pause points.
 
     Attributes:
         keyspace: all databases.
@@ -229,6 +291,7 @@ class Call:
     """
 
     __slots__ = (
+        "_steps_per_pause",
         "_steps_to_pause",
         "check_permission",
         "database",
@@ -243,7 +306,7 @@ class Call:
         "time_ms",
     )
 
-    def __init__(self, keyspace: Keyspace) -> None:
+    def __init__(self, keyspace: Keyspace, steps_per_pause: int = STEPS_PER_PAUSE) -> None:
         self.keyspace = keyspace
         self.database = keyspace.databases[0]
         self.options = NO_OPTIONS
@@ -253,7 +316,8 @@ class Call:
         self.max_reply_bytes = 0
         self.level = 1
         self.steps = 0
-        self._steps_to_pause = _STEPS_PER_PAUSE
+        self._steps_per_pause = steps_per_pause
+        self._steps_to_pause = steps_per_pause
         self.is_scripted = False
         self.check_permission: Callable[..., None] | None = None
 
@@ -264,13 +328,15 @@ class Call:
         return one object or two.
 
         Raises:
-            CommandError: the key holds another type.
+            CommandError: the key holds another type, or the work would pass the ceiling.
         """
         value = self.database.get(key)
         if value is None:
-            return kind()
+            value = kind()
         if not isinstance(value, kind):
             raise wrong_type()
+        if self.level >= WORK_LEVEL:
+            self.spend(value.use_steps())
         return value
 
     @property
@@ -296,7 +362,7 @@ class Call:
         self.steps += steps
         self._steps_to_pause -= steps
         if self._steps_to_pause < 0:
-            self._steps_to_pause = _STEPS_PER_PAUSE
+            self._steps_to_pause = self._steps_per_pause
             pause_point()
 
     def spend_from_level_7(self, steps: int) -> None:
@@ -309,17 +375,23 @@ class Call:
 
         Earlier levels than 7 look at `maxmemory` only before a command.
         """
-        if size > 0 and self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
-            raise NoRoomError
+        if size > 0:
+            if self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
+                raise NoRoomError
+            self.keyspace.free_excess(size)
 
     def check_memory(self, *, may_add_data: bool) -> None:
         """To be called after each write of a script or transaction, which the error undoes.
 
         Args:
-            may_add_data: whether the command has the flag `denyoom`.
+            may_add_data: whether the command has the flag `denyoom`. Others get more room, so that
+                a full cluster can remove data, although their records take memory too.
         """
-        if may_add_data and self.level >= WORK_LEVEL and not self.keyspace.has_room_for(0):
+        keyspace = self.keyspace
+        more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
+        if self.level >= WORK_LEVEL and not keyspace.has_room_for(-more_room):
             raise NoRoomError
+        keyspace.free_excess()
 
     def check_reply(self, length: int) -> None:
         """Refuses a command if its reply would have this many bytes and that is too many."""

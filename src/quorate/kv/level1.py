@@ -1,7 +1,7 @@
 """The key/value table of level 1, as commit 1ef8e93 has it: its commands, replies and snapshots.
 
 A cluster has this level until all of its members know a later one, and old entries keep their old
-meaning for ever. So nothing in this module changes any more. There is one database, and no key
+meaning for ever. So no result of this module ever changes. There is one database, and no key
 expires.
 
 At later levels, these commands are still encoded in this way.
@@ -16,12 +16,14 @@ from quorate.kv.errors import MalformedError
 from quorate.kv.keyspace import Keyspace
 from quorate.kv.requests import OK_REPLY, Failure
 from quorate.kv.values import String, encodable, wrong_type
+from quorate.slices import in_parts
 
 SECTION_BYTES = 64 * 1024
 """A section of a snapshot ends with the value that reaches this."""
 
 _ITEM_BYTES = 8
 """About how many bytes an item takes in a section beside its key and value."""
+_KEYS_PER_PAUSE = 256
 
 
 class Put(
@@ -104,12 +106,16 @@ def apply(command: Put | Append | Delete | PutMany, keyspace: Keyspace) -> bytes
                 return _too_large(limit)
             return _encoder.encode(database.append(key, arg))
         case Delete(keys):
-            return _encoder.encode(sum([database.delete(key) for key in keys]))
+            existed = 0
+            for some_keys in in_parts(keys, _KEYS_PER_PAUSE):
+                existed += sum([database.delete(key) for key in some_keys])
+            return _encoder.encode(existed)
         case PutMany(pairs):
             if any(len(value) > limit for _, value in pairs):
                 return _too_large(limit)
-            for key, value in pairs:
-                database.set(key, value)
+            for some_pairs in in_parts(pairs, _KEYS_PER_PAUSE):
+                for key, value in some_pairs:
+                    database.set(key, value)
             return OK_REPLY
 
 

@@ -5,19 +5,20 @@ level in force there, so that old entries keep their meaning. Level 1 is in `lev
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
-from quorate.kv import level1, sections, transactions
+from quorate.kv import level1, sections, transaction_budget, transactions
 from quorate.kv.access import categories_of
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.collection import COLLECTIONS_LEVEL
-from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
     LARGEST_VALUE_BYTES,
+    STEPS_PER_PAUSE,
     Call,
     Keyspace,
 )
@@ -26,17 +27,25 @@ from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.kv.requests import (
     DROPPED_REPLY,
     OK_REPLY,
+    LongTransaction,
     ProposeMaxMemory,
     Request,
     SetMaxMemory,
     SetMaxWork,
     Transaction,
+    Watched,
     encode_reply,
 )
 from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
-from quorate.kv.work import ENTRY_STEPS, WORK_LEVEL
-from quorate.kv.writes import as_request, decode_write
+from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORD_STEPS, WORK_LEVEL
+from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
+from quorate.slices import pause_point
+
+_SHORT_BYTES: Final = 64 * 1024
+_FEW_KEYS_BYTES: Final = 1024
+_BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
+_WATCHED_STEPS: Final = 5
 
 
 class KeyValueMachine:
@@ -46,6 +55,7 @@ class KeyValueMachine:
         max_value_bytes: the longest value that is accepted. All servers of a cluster have to begin
             with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
             to `LARGEST_VALUE_BYTES`.
+        steps_per_pause: see `Call`.
 
     Attributes:
         users: as of the last entry; read-only.
@@ -54,7 +64,12 @@ class KeyValueMachine:
         script_notes: what scripts have left for the node.
     """
 
-    def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
+    def __init__(
+        self,
+        max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES,
+        *,
+        steps_per_pause: int = STEPS_PER_PAUSE,
+    ) -> None:
         self.dropped_reply = DROPPED_REPLY
         self._keyspace = Keyspace(max_value_bytes)
         self.script_notes = self._keyspace.scripts.notes
@@ -64,7 +79,7 @@ class KeyValueMachine:
         self.is_entry_spent = False
         self._queries = 0
         self._date_ms = 0
-        self._call = Call(self._keyspace)
+        self._call = Call(self._keyspace, steps_per_pause)
         self._set_users(FIRST_USERS)
         self._noted_counts: dict[int, tuple[int, int, int]] = {}
         self._note_figures()
@@ -101,35 +116,62 @@ class KeyValueMachine:
         on all servers.
         """
         keyspace = self._keyspace
+        keyspace.free_excess()
+        is_short = len(command) <= _SHORT_BYTES
         try:
-            decoded = decode_write(command)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+            decoded = decode_write(command) if is_short else decode_long_write(command)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return level1.MALFORMED  # not the decoder's text, which may differ between its versions
         if (
             isinstance(decoded, level1.Put)
+            and is_short
             and self._trusts_anonymous
-            and not keyspace.max_memory
+            and not keyspace.is_full
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
-            # By far the most frequent: this saves a call.
+            # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
             keyspace.databases[0].set(decoded.key, decoded.value)
+            if self._level >= WORK_LEVEL:
+                self._count_steps(COMMAND_STEPS + len(command) // COPIED_PER_STEP)
             return OK_REPLY
+        if not is_short:
+            pause_point()
+        self._call.steps = 0
         try:
-            if isinstance(decoded, Request):
-                return self._execute(decoded)
-            if isinstance(decoded, Transaction):
-                return self._execute_transaction(decoded)
-            if isinstance(decoded, (SetUser, DeleteUsers, SetAdmin)):
-                return self._change_users(decoded)
-            if isinstance(decoded, (SetMaxMemory, SetMaxWork)):
-                return self._change_setting(decoded)
-            if isinstance(decoded, ProposeMaxMemory):
-                return self._take_default_max_memory(decoded.size)
-            if self._trusts_anonymous and not keyspace.max_memory:
-                return level1.apply(decoded, keyspace)
-            return self._execute(as_request(decoded))
+            reply = self._apply(decoded, len(command))
         except CommandError as error:
-            return encode_reply(ErrorReply(error.code, error.text))
+            reply = encode_reply(ErrorReply(error.code, error.text))
+        if self._level >= WORK_LEVEL:
+            self._call.steps += len(reply) // COPIED_PER_STEP
+        self._count_steps(self._call.steps)
+        return reply
+
+    def _apply(self, write: AnyWrite, size: int) -> bytes:
+        """Executes a write that had this many bytes."""
+        if isinstance(write, Request):
+            return self._execute(write, size)
+        if isinstance(write, Transaction):
+            return self._execute_transaction(write.user, write.watched, write.calls, size)
+        if isinstance(write, LongTransaction):
+            return self._execute_transaction(write.user, write.watched, write, size)
+        if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
+            return self._change_users(write)
+        if isinstance(write, (SetMaxMemory, SetMaxWork)):
+            return self._change_setting(write)
+        if isinstance(write, ProposeMaxMemory):
+            return self._take_default_max_memory(write.size)
+        if self._trusts_anonymous and self._needs_no_checks(write, size):
+            return level1.apply(write, self._keyspace)
+        return self._execute(as_request(write), size)
+
+    def _needs_no_checks(self, write: FirstWrite, size: int) -> bool:
+        """Whether a write of level 1 can reach no limit on work or memory; if so, counts it."""
+        if self._level < WORK_LEVEL:
+            return not self._keyspace.max_memory
+        if size > _FEW_KEYS_BYTES or isinstance(write, level1.Append) or self._keyspace.is_full:
+            return False
+        self._call.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
+        return True
 
     def _change_users(self, change: UserChange) -> bytes:
         if self._level < USERS_LEVEL:
@@ -148,26 +190,18 @@ class KeyValueMachine:
         else:
             self._keyspace.max_memory = change.size
             self._keyspace.is_max_memory_chosen = self._level >= WORK_LEVEL
+            self._keyspace.is_max_memory_proposed = False
         return OK_REPLY
 
-    @property
-    def takes_default_max_memory(self) -> bool:
-        """Whether a `ProposeMaxMemory` would take effect."""
-        keyspace = self._keyspace
-        is_chosen = keyspace.is_max_memory_chosen or keyspace.max_memory > 0
-        return self._level >= WORK_LEVEL and not is_chosen
-
     def _take_default_max_memory(self, size: int) -> bytes:
+        keyspace = self._keyspace
         if self._level < WORK_LEVEL:
             return level1.MALFORMED
-        if not self.takes_default_max_memory:
+        is_of_earlier_level = keyspace.max_memory > 0 and not keyspace.is_max_memory_proposed
+        if keyspace.is_max_memory_chosen or is_of_earlier_level:
             return encode_reply(0)
-        self._keyspace.max_memory, self._keyspace.is_max_memory_chosen = size, True
+        keyspace.max_memory, keyspace.is_max_memory_proposed = size, True
         return encode_reply(1)
-
-    def _check_memory(self, command: Command) -> None:
-        if "denyoom" in command.flags and self._keyspace.is_full:
-            raise out_of_memory()
 
     def _set_users(self, users: Users) -> None:
         self.users = users
@@ -182,34 +216,74 @@ class KeyValueMachine:
         call = self._call
         call.database = self._keyspace.databases[database]
         call.time_ms = self._keyspace.clock.now_ms
-        call.max_reply_bytes = transactions.MAX_REPLY_BYTES
+        call.max_reply_bytes = transaction_budget.MAX_REPLY_BYTES
         call.position = self._position = self._position + 1
         return call
 
-    def _execute_transaction(self, transaction: Transaction) -> bytes:
-        if self._level == 1 or not transactions.is_valid(transaction, self._keyspace, self._level):
+    def _execute_transaction(
+        self, user: str, watched: list[Watched], calls: transactions.Calls, size: int
+    ) -> bytes:
+        keyspace = self._keyspace
+        try:
+            commands = transactions.commands_of(calls, self._level)
+        except msgspec.DecodeError:
+            return level1.MALFORMED
+        if commands is None or self._level == 1:
+            return level1.MALFORMED
+        if any(each.database >= DATABASES for each in watched):
             return level1.MALFORMED
         self._call.check_permission = None
-        if self._must_check(transaction.user):
-            user = self.users.find(transaction.user)
-            transactions.check(transaction, user)
-            self._call.check_permission = user.check
-        if self._keyspace.max_memory:
-            for _, words in transaction.calls:
-                self._check_memory(transactions.TRANSACTED[words[0]])
-        self._call.steps = 0
-        if transactions.is_outdated(transaction, self._keyspace):
+        if self._must_check(user):
+            sender = self.users.find(user)
+            transactions.check(watched, calls, sender)
+            self._call.check_permission = sender.check
+        if keyspace.is_full and any(command.may_add_data for command in commands):
+            raise out_of_memory()
+        if self._level >= WORK_LEVEL:
+            self._call.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
+        if watched and transactions.is_outdated(watched, keyspace):
             return encode_reply(NULL_ARRAY)
-        budget = transactions.Budget()
-        replies: list[Reply] = [
-            transactions.execute(self._begin(database), words, budget)
-            for database, words in transaction.calls
-        ]
-        self._count_steps()
-        return encode_reply(replies)
+        if self._level < WORK_LEVEL:
+            return encode_reply(self._execute_each(calls))
+        has_scripts = any(command.is_scripting for command in commands)
+        return encode_reply(self._execute_all(calls, has_scripts=has_scripts), cuts_arrays=True)
 
-    def _execute(self, request: Request) -> bytes:
-        words = request.words
+    def _execute_each(self, calls: transactions.Calls) -> Reply:
+        """Executes the commands of a transaction, up to level 6."""
+        budget = transaction_budget.Budget()
+        replies: list[Reply] = []
+        for database, words in calls:
+            command = transactions.TRANSACTED[words[0]]
+            replies.append(
+                transaction_budget.execute(self._begin(database), command, words, budget)
+            )
+            self._keyspace.free_excess()
+            pause_point()
+        return replies
+
+    def _execute_all(self, calls: transactions.Calls, *, has_scripts: bool) -> Reply:
+        """Executes the commands of a transaction, and undoes all of them at a limit."""
+        keyspace = self._keyspace
+        execution = transactions.Execution(keyspace.max_reply_bytes)
+        reply: Reply
+        keyspace.begin_recording()
+        if has_scripts:
+            keyspace.scripts.begin_recording()
+        try:
+            reply = [execution.execute(self._begin(database), words) for database, words in calls]
+        except CommandError as error:
+            reply = transactions.aborted(error)
+        if isinstance(reply, ErrorReply):
+            keyspace.undo()
+            if has_scripts:
+                keyspace.scripts.undo()
+        if has_scripts:
+            keyspace.scripts.end_recording()
+        keyspace.end_recording()
+        return reply
+
+    def _execute(self, request: Request, size: int) -> bytes:
+        words, keyspace = request.words, self._keyspace
         command = COMMANDS.get(words[0]) if words else None
         if command is None or command.level > self._level or self._level == 1:
             return level1.MALFORMED
@@ -221,20 +295,23 @@ class KeyValueMachine:
         if self._must_check(request.user):
             call.check_permission = check = self.users.find(request.user).check
             check(command, words)
-        if self._keyspace.max_memory:
-            self._check_memory(command)
-        call.steps = 0
-        if command.level >= COLLECTIONS_LEVEL:
+        if command.may_add_data and keyspace.is_full:
+            raise out_of_memory()
+        counts_all_work = self._level >= WORK_LEVEL
+        if counts_all_work:
+            call.spend(COMMAND_STEPS + WORD_STEPS * len(words) + size // COPIED_PER_STEP)
+            # A command that answers with the value of its key can take any one value out.
+            call.max_reply_bytes = (
+                LARGEST_VALUE_BYTES if command.value_option else keyspace.max_reply_bytes
+            )
+        elif command.level >= COLLECTIONS_LEVEL:
             call.max_reply_bytes = LARGEST_VALUE_BYTES
-        try:
-            reply = command.execute(call, words)
-        finally:
-            self._count_steps()
-        return OK_REPLY if reply is OK else encode_reply(reply)
+        reply = command.execute_in_entry(call, words)
+        return OK_REPLY if reply is OK else encode_reply(reply, cuts_arrays=counts_all_work)
 
-    def _count_steps(self) -> None:
+    def _count_steps(self, steps: int) -> None:
         """Adds the work of the last command or transaction to that of its entry."""
-        self.entry_steps += self._call.steps
+        self.entry_steps += steps
         self.is_entry_spent = self.entry_steps >= ENTRY_STEPS and self._level >= COLLECTIONS_LEVEL
 
     def query(self, query: Query) -> Reply:
@@ -250,9 +327,13 @@ class KeyValueMachine:
         try:
             if user is not None and self._must_check(user):
                 self.users.find(user).check(query.command, query.words)
-            return query.command.execute(call, query.words)
+            call.spend_from_level_7(COMMAND_STEPS + WORD_STEPS * len(query.words))
+            reply = query.command.execute(call, query.words)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
+        if type(reply) is bytes and self._level >= WORK_LEVEL:  # arrays are paid by their commands
+            call.steps += len(reply) // COPIED_PER_STEP
+        return reply
 
     def figures(self, *, is_entry_open: bool) -> Figures:
         """Describes the data. Unlike a query, it may be called while an entry or a read is paused.
@@ -282,7 +363,7 @@ class KeyValueMachine:
 
     @property
     def last_steps(self) -> int:
-        """How much work the last read has done on collections."""
+        """How much work the last read has done."""
         return self._call.steps
 
     # ------------------------------------------------------------------ the whole state

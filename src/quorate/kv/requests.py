@@ -4,7 +4,7 @@ Both are MessagePack, by msgspec. A command keeps the words that the client sent
 are the same bytes as at level 1, so that a reply that was stored then can still be read.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import msgspec
@@ -22,6 +22,7 @@ from quorate.kv.replies import (
     SimpleString,
 )
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
+from quorate.slices import in_parts, pause_point
 
 OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
@@ -71,6 +72,27 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     calls: list[tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]]
 
 
+class LongTransaction(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
+):
+    """A `Transaction` as it is read if it is long: decoded at once, it takes far more memory."""
+
+    user: str
+    watched: list[Watched]
+    encoded_calls: list[msgspec.Raw]
+
+    def __iter__(self) -> Iterator[tuple[int, list[bytes]]]:
+        """Yields the calls, with pause points. Raises `msgspec.DecodeError` for a wrong one."""
+        for part in in_parts(self.encoded_calls, _CALLS_PER_PAUSE):
+            yield from map(_decode_call, part)
+
+
+_CALLS_PER_PAUSE = 256
+_decode_call = msgspec.msgpack.Decoder(
+    tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]
+).decode
+
+
 class SetMaxMemory(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10
 ):
@@ -92,7 +114,7 @@ class ProposeMaxMemory(
 ):
     """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
 
-    It takes effect only if no limit was chosen before. The reply is 1 if it has, and else 0.
+    It takes effect unless `CONFIG SET` has chosen a limit. The reply is 1 if it has, and else 0.
     """
 
     size: Annotated[int, msgspec.Meta(ge=0)]
@@ -123,6 +145,11 @@ class Answer(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 
 
 _STATUS, _ERROR, _NULL_ARRAY, _DOUBLE_TEXT = 1, 2, 3, 4  # MessagePack extensions, as is `Shape`
+_PARTS = 8
+"""From level 7 on a long array is this extension, a list of encoded parts, so that it can be
+decoded with pause points."""
+_MOST_UNCUT_ITEMS = 128
+_FEW_ITEMS = 8
 _SHAPES = frozenset(Shape)
 _PLAIN = frozenset({bytes, int, float, type(None)})
 
@@ -130,6 +157,12 @@ _PLAIN = frozenset({bytes, int, float, type(None)})
 def _unpack(code: int, data: memoryview) -> Reply:
     if code in _SHAPES:
         return Shaped(Shape(code), _items_decoder.decode(data))
+    if code == _PARTS:
+        items: list[Reply] = []
+        for part in _parts_decoder.decode(data):
+            pause_point()
+            items += _items_decoder.decode(part)
+        return items
     if code == _DOUBLE_TEXT:
         return DoubleText(bytes(data))
     if code == _NULL_ARRAY:
@@ -142,7 +175,8 @@ def _unpack(code: int, data: memoryview) -> Reply:
 
 
 _encoder = msgspec.msgpack.Encoder()
-_items_decoder = msgspec.msgpack.Decoder(list[Any], ext_hook=_unpack)
+_items_decoder = msgspec.msgpack.Decoder(ext_hook=_unpack)
+_parts_decoder = msgspec.msgpack.Decoder(list[memoryview])
 _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec.msgpack.Decoder(
     bool | int | Failure | Answer | None, ext_hook=_unpack
 )
@@ -156,23 +190,28 @@ def encode_request(request: msgspec.Struct) -> bytes:
     return _encoder.encode(request)
 
 
-def encode_reply(reply: Reply) -> bytes:
-    """Encodes a reply to be stored in a session."""
+def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
+    """Encodes a reply to be stored in a session. It may pause.
+
+    Args:
+        reply: of a command.
+        cuts_arrays: whether long arrays are encoded in parts, which level 7 has introduced.
+    """
     if reply is OK:
         return OK_REPLY
     if isinstance(reply, int):
         return _encoder.encode(reply)
     if isinstance(reply, ErrorReply):
         return _encoder.encode(Failure(3, str(reply)))
-    return _encoder.encode(Answer(_pack(reply)))
+    return _encoder.encode(Answer(_pack(reply, cuts_arrays=cuts_arrays)))
 
 
-def _pack(reply: Reply) -> object:
+def _pack(reply: Reply, *, cuts_arrays: bool) -> object:
     match reply:
         case bytes() | None | int() | float() | str():
             return reply
         case Shaped(shape, items):
-            packed = items if _PLAIN.issuperset(map(type, items)) else _pack(items)
+            packed = _pack_array(items, cuts_arrays=cuts_arrays)
             return msgspec.msgpack.Ext(int(shape), _encoder.encode(packed))
         case DoubleText(digits):
             return msgspec.msgpack.Ext(_DOUBLE_TEXT, digits)
@@ -183,13 +222,31 @@ def _pack(reply: Reply) -> object:
         case NullArray():
             return msgspec.msgpack.Ext(_NULL_ARRAY, b"")
         case Mapping():
-            return {key: _pack(value) for key, value in reply.items()}
+            return {key: _pack(value, cuts_arrays=cuts_arrays) for key, value in reply.items()}
         case _:
-            return [_pack(each) for each in reply]
+            return _pack_array(reply, cuts_arrays=cuts_arrays)
+
+
+def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
+    if len(items) <= _MOST_UNCUT_ITEMS:
+        return _pack_items(items, cuts_arrays=cuts_arrays)
+    pause_point()
+    parts = (_pack_items(part, cuts_arrays=cuts_arrays) for part in in_parts(items))
+    if not cuts_arrays:
+        return [item for part in parts for item in part]
+    return msgspec.msgpack.Ext(_PARTS, _encoder.encode([*map(_encoder.encode, parts)]))
+
+
+def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object]:
+    if _PLAIN.issuperset(map(type, items)):
+        return items
+    if len(items) > _FEW_ITEMS:
+        pause_point()
+    return [_pack(each, cuts_arrays=cuts_arrays) for each in items]
 
 
 def decode_reply(data: bytes) -> Reply:
-    """Decodes a reply of any level.
+    """Decodes a reply of any level. It may pause.
 
     Raises:
         MalformedError: the bytes are none.

@@ -38,6 +38,7 @@ class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     max_work_ms: int = DEFAULT_MAX_WORK_MS
     is_max_memory_chosen: bool = False
+    is_max_memory_proposed: bool = False
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -72,7 +73,9 @@ _decoder = msgspec.msgpack.Decoder(Section)
 
 
 def _changed_settings(keyspace: Keyspace) -> Settings | None:
-    settings = Settings(keyspace.max_work_ms, keyspace.is_max_memory_chosen)
+    settings = Settings(
+        keyspace.max_work_ms, keyspace.is_max_memory_chosen, keyspace.is_max_memory_proposed
+    )
     return None if settings == Settings() else settings
 
 
@@ -164,6 +167,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     if contents.settings is not None:
         keyspace.max_work_ms = contents.settings.max_work_ms
         keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
+        keyspace.is_max_memory_proposed = contents.settings.is_max_memory_proposed
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:

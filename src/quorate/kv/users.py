@@ -18,6 +18,7 @@ from quorate.kv.access import ANY, UsedKeys
 from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.selectors import EVERYTHING, Selector
+from quorate.slices import pause_point
 
 USERS_LEVEL: Final = 4
 """Before this level a cluster has only the user `default`, and entries are not checked."""
@@ -28,6 +29,7 @@ ANONYMOUS: Final = ""
 """In place of an id: a client without a login. It is `default` while that needs no password."""
 
 _NO_HASH = bytes(64)
+_KEYS_PER_PAUSE: Final = 64
 
 
 def hash_password(password: bytes) -> bytes:
@@ -95,6 +97,8 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         for selector in self.selectors:
             if selector.allows_command(name, categories, first_argument):
                 for position, (key, rights) in enumerate(keys):
+                    if position % _KEYS_PER_PAUSE == _KEYS_PER_PAUSE - 1:
+                        pause_point()
                     if not selector.allows_key(key, rights):
                         furthest = max(furthest, position)
                         break

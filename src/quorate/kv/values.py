@@ -7,6 +7,10 @@ import msgspec
 from quorate.kv.collection import Collection
 from quorate.kv.errors import CommandError
 from quorate.kv.hashed_dict import LAST_TAKEN
+from quorate.kv.string_parts import copy_string
+from quorate.slices import pause_point
+
+_PART_BYTES = 2 * 1024 * 1024
 
 
 class Growing(bytearray):
@@ -18,9 +22,39 @@ class Growing(bytearray):
 
     __slots__ = ("walks",)
 
-    def __init__(self, content: bytes | bytearray, walks: int) -> None:
-        super().__init__(content)
+    def __init__(self, walks: int) -> None:
+        super().__init__()
         self.walks = walks
+
+    @classmethod
+    def copy_of(cls, content: bytes | bytearray, walks: int) -> "Growing":
+        """Returns one with this content. It may pause."""
+        copy = cls(walks)
+        if len(content) <= _PART_BYTES:
+            copy += content
+            return copy
+        part = _part_bytes(len(content))
+        with memoryview(content) as view:
+            for start in range(0, len(content), part):
+                copy += view[start : start + part]
+                pause_point()
+        return copy
+
+    def pad(self, length: int) -> None:
+        """Adds zeros up to this length. It may pause."""
+        missing = length - len(self)
+        if missing <= _PART_BYTES:
+            self.extend(bytes(missing))
+            return
+        zeros = memoryview(bytes(_part_bytes(missing)))
+        while len(self) < length:
+            self.extend(zeros[: length - len(self)])
+            pause_point()
+
+
+def _part_bytes(length: int) -> int:
+    """Returns a sixth or more: a `bytearray` that grows by less reserves an eighth more."""
+    return -(-length // min(6, -(-length // _PART_BYTES)))
 
 
 class Packed(msgspec.Struct, frozen=True, gc=False):
@@ -86,7 +120,7 @@ def copy_of(value: Value) -> Value:
 
     If both shared it, a restart would need more memory than there was before.
     """
-    return bytes(memoryview(value)) if isinstance(value, String) else value.copy()
+    return copy_string(value) if isinstance(value, String) else value.copy()
 
 
 def encodable(value: String) -> bytes | memoryview:

@@ -18,6 +18,9 @@ LEAST_MAX_WORK_MS: Final = 10
 GREATEST_MAX_WORK_MS: Final = 60_000
 COPIED_PER_STEP: Final = 128
 """Bytes that are copied into new memory, filled or compared."""
+COMMAND_STEPS: Final = 15
+WORD_STEPS: Final = 2
+"""Every command costs these, and the copies of its arguments and its reply."""
 
 ENTRY_STEPS: Final = 250_000
 """After this much work, the other commands of an entry are postponed. It is part of level 5."""

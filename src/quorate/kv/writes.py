@@ -1,5 +1,6 @@
 """Writes of all levels as bytes of the log."""
 
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -7,15 +8,26 @@ import msgspec
 from quorate.kv import level1
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.definition import Command
-from quorate.kv.requests import Request, Setting, Transaction, encode_request
+from quorate.kv.requests import LongTransaction, Request, Setting, Transaction, encode_request
 from quorate.kv.user_changes import UserChange
 from quorate.kv.users import ANONYMOUS, DEFAULT_ID
+from quorate.slices import in_parts
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
+AnyWrite = FirstWrite | Request | Transaction | LongTransaction | UserChange | Setting
 
 decode_write: Final = msgspec.msgpack.Decoder(
     FirstWrite | Request | Transaction | UserChange | Setting
 ).decode
+_decode_long_transaction: Final = msgspec.msgpack.Decoder(LongTransaction).decode
+_TRANSACTION_HEAD: Final = encode_request(Transaction("", [], []))[:2]
+
+
+def decode_long_write(encoded: bytes) -> AnyWrite:
+    """Does what `decode_write` does, but leaves the calls of a transaction encoded."""
+    decode = _decode_long_transaction if encoded.startswith(_TRANSACTION_HEAD) else decode_write
+    write: AnyWrite = decode(encoded)
+    return write
 
 
 def is_set_with_options(words: list[bytes]) -> bool:
@@ -40,7 +52,9 @@ def as_request(write: FirstWrite) -> Request:
     elif isinstance(write, level1.Delete):
         words = [b"DEL", *write.keys]
     else:
-        words = [b"MSET", *[word for pair in write.pairs for word in pair]]
+        words = [b"MSET"]
+        for pairs in in_parts(write.pairs):
+            words += chain.from_iterable(pairs)
     return Request(0, ANONYMOUS, words)
 
 

@@ -5,7 +5,9 @@ from quorate.kv.glob import glob_matches
 from quorate.kv.help import help_on
 from quorate.kv.keyspace import databases_at
 from quorate.kv.replies import OK, Reply
-from quorate.kv.syntax import MAX_INTEGER, is_integer
+from quorate.kv.syntax import MAX_INTEGER
+from quorate.kv.work import DEFAULT_MAX_WORK_MS, WORK_LEVEL
+from quorate.node.cluster_settings import parse_between, set_failed
 from quorate.node.commands import Arguments
 from quorate.node.limits import NodeLimits
 from quorate.node.meter import Meter
@@ -15,11 +17,13 @@ from quorate.node.slow_log import MAX_SLOW_LOG_LENGTH
 _HELP = {
     "GET <pattern> [<pattern> ...]": "Return settings and their values.",
     "SET <setting> <value> [...]": (
-        "Set maxmemory, slowlog-* or latency-monitor-threshold; accept the present value of others."
+        "Set maxmemory, max-work-ms, slowlog-* or latency-monitor-threshold; accept the present "
+        "value of others."
     ),
     "RESETSTAT": "Count from 0 again what INFO shows, and the durations and errors of commands.",
 }
 _ADVICE = {
+    "max-work-ms": "set it alone, outside of MULTI",
     "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
     "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
 }
@@ -55,10 +59,17 @@ def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> 
 
 
 def config(
-    words: Arguments, limits: NodeLimits, level: int, max_memory: int, meter: Meter
+    words: Arguments,
+    limits: NodeLimits,
+    level: int,
+    max_memory: int,
+    meter: Meter,
+    max_work_ms: int = DEFAULT_MAX_WORK_MS,
 ) -> Reply:
     """Executes `CONFIG GET`, and `CONFIG SET` of the meter's settings and of what is so already."""
     settings = _settings(limits, level, max_memory, meter)
+    if level >= WORK_LEVEL:
+        settings["max-work-ms"] = str(max_work_ms)
     match [words[1].upper(), *words[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")
@@ -100,30 +111,23 @@ def _set(settings: dict[str, str], words: Arguments, meter: Meter) -> None:
         if setting not in _RANGES:
             _check(settings, name, value)
             continue
-        least, most = _RANGES[setting]
         if setting in numbers:
-            raise _failure(setting, "duplicate parameter")
-        if not is_integer(value):
-            raise _failure(setting, "argument couldn't be parsed into an integer")
-        if not least <= int(value) <= most:
-            raise _failure(setting, f"argument must be between {least} and {most} inclusive")
-        numbers[setting] = int(value)
+            raise set_failed(setting, "duplicate parameter")
+        numbers[setting] = parse_between(setting, value, *_RANGES[setting])
     slow_log, events = meter.slow_log, meter.events
     events.threshold_ms = numbers.get("latency-monitor-threshold", events.threshold_ms)
     slow_log.threshold_us = numbers.get("slowlog-log-slower-than", slow_log.threshold_us)
     slow_log.resize(numbers.get("slowlog-max-len", slow_log.max_length))
 
 
-def _failure(setting: str, reason: str) -> CommandError:
-    return CommandError(f"CONFIG SET failed (possibly related to argument '{setting}') - {reason}")
-
-
 def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     """Refuses a change."""
     shown = printable(name)
     present = settings.get(shown.lower())
+    if present is None and shown.lower() == "max-work-ms":
+        raise set_failed(shown, f"it needs level {WORK_LEVEL}, and this cluster has an earlier one")
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
     if printable(value).lower() != present:
         advice = _ADVICE.get(shown.lower(), "what can be chosen is an option of `quorate serve`")
-        raise _failure(shown, f"it is '{present}'; {advice}")
+        raise set_failed(shown, f"it is '{present}'; {advice}")

@@ -20,13 +20,13 @@ from quorate.kv.users import (
 )
 from quorate.node.acl_command import CHANGES, LOOKS
 from quorate.node.batches import calls_of, find_batched
+from quorate.node.cluster_settings import sets_cluster_setting
 from quorate.node.commands import COMMANDS, Arguments, Parser
 from quorate.node.connection import Connection
 from quorate.node.connection_state import ConnectionState
 from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.logins import Logins, credentials_of
-from quorate.node.memory_limit import sets_max_memory
 from quorate.node.permissions import check_call
 from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.raft.server_state import ServerState
@@ -122,7 +122,7 @@ class Guard:
                 "write" in command.flags
                 or command.is_write
                 or name in CHANGES
-                or (name == "config|set" and sets_max_memory(words, self._parser.level))
+                or (name == "config|set" and sets_cluster_setting(words, self._parser.level))
             )
             is_of_cluster = is_write or command.run is not None or name in _OF_THE_CLUSTER
             is_doubtful = (
@@ -140,7 +140,7 @@ class Guard:
                 if self._waits(connection, self._limits.command_timeout_us, now):
                     return False
                 raise self._timed_out(is_write=is_write)
-            # `CONFIG` shows and compares `maxmemory`, which is replicated too.
+            # `CONFIG` shows and compares the settings of the cluster, which are replicated too.
             if (
                 denial is not None or clearance.has_changed_users or command.name == "config"
             ) and self._waits_briefly(connection, now):

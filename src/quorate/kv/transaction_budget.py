@@ -1,0 +1,93 @@
+"""The limits of a transaction up to level 6, which never change: a command beyond them fails."""
+
+from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.common_bytes import lcs_work
+from quorate.kv.definition import Command
+from quorate.kv.errors import CommandError
+from quorate.kv.inspection import MAX_SAMPLES, inspected_members
+from quorate.kv.keyspace import Call
+from quorate.kv.replies import ErrorReply, Reply
+from quorate.kv.reply_size import reply_bytes
+from quorate.kv.values import String
+
+MAX_REPLY_BYTES = 32 * 1024 * 1024
+"""Of all values in the reply to a transaction. A command that would exceed it fails."""
+MAX_WORK = 16 * 1024 * 1024
+"""Commands that look at more bytes together fail, for all nodes wait meanwhile."""
+_WORK_PER_KEY = 400
+"""To look at a key takes `KEYS` and `SCAN` as long as this number of bytes of a string."""
+_WORK_PER_MEMBER = 100
+_SCANNED_KEYS = 1_000
+_COPIED_PER_WORK = 4
+"""Bytes are copied faster than bits are counted."""
+
+
+class Budget:
+    """What the further commands of a transaction may take."""
+
+    def __init__(self) -> None:
+        self.reply_bytes = MAX_REPLY_BYTES
+        self._work = MAX_WORK
+
+    def look_at(self, size: int) -> None:
+        """Counts bytes that a command is about to look at, or refuses it."""
+        if size > self._work:
+            raise CommandError(f"the transaction looks at more than {MAX_WORK} bytes")
+        self._work -= size
+
+
+def execute(call: Call, command: Command, words: list[bytes], budget: Budget) -> Reply:
+    """Executes one command of a transaction.
+
+    Args:
+        call: for this command.
+        command: the command.
+        words: its name in capitals, and arguments.
+        budget: of the transaction.
+    """
+    call.max_reply_bytes = budget.reply_bytes
+    try:
+        budget.look_at(_work(call, command, words))
+        key = command.returned_key(words)
+        if key is not None:  # this write must not take effect if its reply is refused
+            call.check_reply(total_length(call, key))
+        reply = command.execute_in_entry(call, words)
+        size = reply_bytes(reply)
+        if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
+            call.check_reply(size)
+    except CommandError as error:
+        return ErrorReply(error.code, error.text)
+    budget.reply_bytes = max(0, budget.reply_bytes - size)
+    return reply
+
+
+def total_length(call: Call, *keys: bytes) -> int:
+    """Returns the total length of some strings."""
+    values = [call.database.get(key) for key in keys]
+    return sum(len(value) for value in values if isinstance(value, String))
+
+
+def _work(call: Call, command: Command, words: list[bytes]) -> int:
+    """Returns about how many bytes a command looks at, if it can take long."""
+    if command.group == "bitmap":
+        length = total_length(call, *command.syntax.keys_of(words))
+        # Level 2 counts only the strings, and never changes.
+        return length if command.level == 2 else length + _WORK_PER_KEY * len(words)
+    match words[0]:
+        case b"KEYS":
+            return _WORK_PER_KEY * len(call.database)
+        case b"COPY" | b"MOVE":
+            value = call.database.get(words[1])
+            if value is None or isinstance(value, String):
+                return len(value or b"") // _COPIED_PER_WORK
+            return _WORK_PER_KEY * len(value) if words[0] == b"COPY" else 0
+        case b"LCS":
+            return lcs_work(total_length(call, words[1]), total_length(call, words[2]))
+        case b"MEMORY":
+            return _WORK_PER_KEY * MAX_SAMPLES if len(words) > 3 else 0  # with SAMPLES
+        case b"OBJECT" if call.level >= COLLECTIONS_LEVEL and len(words) == 3:
+            return _WORK_PER_MEMBER * inspected_members(call.database.get(words[2]))
+        case b"SCAN" | b"RANDOMKEY":
+            return _WORK_PER_KEY * _SCANNED_KEYS
+        case _:
+            return 0
