@@ -52,7 +52,8 @@ def check_call(user: User, command: Command, words: Arguments, parser: Parser) -
         command = find_command(words, parser.level)
         command.syntax.check_length(words)
     if command.name == "quorate.exec":
-        transactions.check(parser.transaction(words, None, user.id), user)
+        transaction = parser.transaction(words, None, user.id)
+        transactions.check(transaction.watched, transaction.calls, user)
     elif command.name == "quorate.backup":
         for needed in _NEEDED_FOR_BACKUPS:
             user.check(COMMANDS[needed[0]], needed)
