@@ -3,10 +3,11 @@
 import itertools
 import random
 
+import msgspec
 import pytest
 from tests.archive.stopped_nodes import CLIENT, DATE_MS, ORDERED, command, log_of, store_log, writes
 
-from quorate.archive.errors import DamageError, NoSuchMomentError
+from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchMomentError
 from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
@@ -19,6 +20,7 @@ from quorate.replica.failures import ApplyError, Place
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
 from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.wire.announcement import LEVELS
 
 MEMBER = Member(1, "127.0.0.1:8001", "127.0.0.1:7001", "n" * 32)
 LOG = log_of(
@@ -75,6 +77,13 @@ def test_a_moment_outside_of_the_log_is_refused(disk, moment, reason):
 
 def test_the_log_of_an_only_voter_is_committed():
     assert NodeData(store_log(MemoryDisk(), LOG, voters=1)).committed_index == 7
+
+
+def test_another_draft_of_a_level_is_refused():
+    data = msgspec.msgpack.encode((LEVELS.highest, DATE_MS, LEVELS.draft + 1))
+    disk = store_log(MemoryDisk(), (msgspec.structs.replace(LOG[0], data=data),))
+    with pytest.raises(LaterReleaseError):
+        NodeData(disk).replay()
 
 
 def test_a_failure_has_the_place_of_its_command(disk):

@@ -4,14 +4,14 @@ from dataclasses import dataclass
 from typing import Self, cast
 
 from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
-from quorate.archive.errors import DamageError, LaterReleaseError, reading
+from quorate.archive.errors import DamageError, reading
 from quorate.archive.names import format_date
 from quorate.kv.keys import INTERNAL
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.replicated_state import ReplicatedState, decode_level
+from quorate.replica.replicated_state import ReplicatedState, check_level, decode_level
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
 from quorate.storage.disk import Readable
@@ -103,13 +103,15 @@ class Replay:
 
         Raises:
             DamageError: it belongs to another history. Nothing was changed.
-            LaterReleaseError: it sets a level that this release does not know.
+            LaterReleaseError: it sets a level or a draft that this release does not know.
             ApplyError: one of its commands has failed.
         """
         if entry.time_ms < self.state.time_ms or entry.term < self.state.last_applied_term:
             raise DamageError(f"{location} does not continue the entries before it")
-        if entry.kind is EntryKind.LEVEL and decode_level(entry.data).level > LEVELS.highest:
-            raise LaterReleaseError(location)
+        if entry.kind is EntryKind.LEVEL:
+            change = decode_level(entry.data)
+            with reading(location):
+                check_level(change.level, change.draft, latest=LEVELS.highest)
         self.state.apply(entry)
         self.date_ms = date_ms
         while self.state.free():
