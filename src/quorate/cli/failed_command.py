@@ -26,7 +26,7 @@ def describe_failure(place: Place, command: bytes, cause: str) -> str:
     return f"command {place}{what} fails: {cause}"
 
 
-def advice_of_node(error: ApplyError, data_dir: Path, node: int) -> str:
+def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
     """Returns the last words of a node that has failed in a command."""
     return (
         f"{describe_failure(error.place, error.command, error.cause)}. It stands in the log at "
