@@ -173,7 +173,8 @@ def test_scan_has_a_pattern_and_a_type(server):
     assert server.read("SCAN", 0, "COUNT", 0) == ErrorReply("ERR", "syntax error")
 
 
-def test_scan_with_a_long_pattern_is_quick(server):
+def test_scan_with_a_long_pattern_is_quick():
+    server = Server(6)
     for number in range(1000):
         server.write("SET", number, "v")
     _, keys = server.read("SCAN", 0, "COUNT", 1000, "MATCH", "[" + "0123456789" * 100 + "]*")

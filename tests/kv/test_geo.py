@@ -12,14 +12,15 @@ from quorate.kv.access import READ, WRITE
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.geohash import MAX_LATITUDE
 from quorate.kv.replies import NULL_ARRAY, DoubleText, ErrorReply
+from quorate.wire.announcement import LEVELS
 
 NEAR_SICILY = ("FROMLONLAT", 15, 37, "BYRADIUS", 200, "km")
 DETAILS = ("WITHDIST", "WITHHASH", "WITHCOORD")
 
 
 @pytest.fixture
-def server():
-    server = Server()
+def server(request):
+    server = Server(getattr(request, "param", LEVELS.highest))
     server.write("GEOADD", "a", 13.361389, 38.115556, "Palermo", 15.087269, 37.502669, "Catania")
     return server
 
@@ -42,6 +43,7 @@ def test_distances_may_replace_their_source(server):
     assert server.read("TTL", "a") == -1
 
 
+@pytest.mark.parametrize("server", [6], indirect=True)
 def test_search_pays_only_for_members_near_its_area(server):
     server.write("GEOADD", "a", *flat([(17.5 + n / 10_000, 39, n) for n in range(5000)]))
     replies = server.transact(*[["GEOSEARCH", "a", *NEAR_SICILY]] * 100)

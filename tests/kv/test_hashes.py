@@ -74,7 +74,7 @@ def test_snapshot_with_long_fields(fields):
 
 
 def test_copy_of_a_very_large_hash_is_refused():
-    server = Server()
+    server = Server(6)
     for first in range(0, 100_001, 50_000):
         server.write("HSET", "h", *pairs(range(first, min(first + 50_000, 100_001))))
     assert "up to 100000 members" in str(server.write("COPY", "h", "copy"))

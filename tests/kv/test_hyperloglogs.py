@@ -58,7 +58,7 @@ def test_writes_keep_the_time_to_live_and_a_running_snapshot(count):
 
 
 def test_limits():
-    server = Server(max_value_bytes=5000)
+    server = Server(6, max_value_bytes=5000)
     assert "exceeds" in server.write("PFADD", "a", *range(2000)).text
     assert "too many" in server.write("PFADD", "a", bytes(10_000_000)).text
     assert server.read("EXISTS", "a") == 0

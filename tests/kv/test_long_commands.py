@@ -1,4 +1,4 @@
-"""Commands that could take long are refused, alone and in transactions."""
+"""Before level 7, commands that could take long are refused, alone and in transactions."""
 
 import pytest
 from tests.kv.server import Server
@@ -6,7 +6,7 @@ from tests.kv.server import Server
 
 @pytest.fixture
 def server():
-    return Server(max_value_bytes=64 * 1024 * 1024)
+    return Server(6, max_value_bytes=64 * 1024 * 1024)
 
 
 def test_lcs(server):

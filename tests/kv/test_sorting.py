@@ -10,6 +10,7 @@ from tests.kv.server import Server
 from quorate.kv.replies import OK, ErrorReply
 from quorate.kv.requests import decode_reply, encode_request
 from quorate.kv.user_changes import SetUser
+from quorate.wire.announcement import LEVELS
 
 patterns = st.sampled_from(["w*", "h*x->f", "h*x->", "w*->f", "h*x", "h*x->no", "w**", "#", "w1"])
 options = st.one_of(
@@ -76,8 +77,8 @@ def test_numbers_are_read_as_by_redis(redis, text):
 
 
 @pytest.fixture
-def server():
-    server = Server()
+def server(request):
+    server = Server(getattr(request, "param", LEVELS.highest))
     server.write("RPUSH", "a", 10, 2, 1)
     server.write("MSET", "w10", "", "w2", -1)
     server.write("HSET", "h2", "name", "two")
@@ -119,6 +120,7 @@ def test_store_replaces_a_key_with_its_time_to_live_or_removes_it(server):
     assert server.read("EXISTS", "b") == 0
 
 
+@pytest.mark.parametrize("server", [6], indirect=True)
 def test_patterns_do_not_multiply_data_without_bound(server):
     server.write("SET", "w1", bytes(2**20))
     assert "reply exceeds" in server.write("SORT", "a", *["GET", "w*"] * 65).text

@@ -10,19 +10,21 @@ from quorate.kv.bits import BITS, parse_offset
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply
-from quorate.kv.strings import string_in
+from quorate.kv.strings import lengthened, string_in
 from quorate.kv.syntax import parse_integer
+from quorate.slices import in_parts, pause_point
 
 _LENGTHS = {b"GET": 3, b"SET": 4, b"INCRBY": 4, b"OVERFLOW": 2}
 _OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")
-_MAX_OPERATIONS = 500
-"""More would take about 20 ms, and all nodes wait meanwhile."""
+_LEVEL_3_MAX_OPERATIONS = 500
+_WORD_STEPS = 16
+_OPERATIONS_PER_PART = 256
 _WRONG_TYPE = (
     "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 )
 
 
-class _Field(msgspec.Struct, frozen=True):
+class _Field(msgspec.Struct, frozen=True, gc=False):
     """Where an integer stands.
 
     Attributes:
@@ -68,7 +70,7 @@ class _Field(msgspec.Struct, frozen=True):
         return self._wrapped(number)
 
 
-class _Operation(msgspec.Struct, frozen=True):
+class _Operation(msgspec.Struct, frozen=True, gc=False):
     """One operation; `number` is the value or the increment."""
 
     name: bytes
@@ -91,15 +93,19 @@ def _field(call: Call, type_: bytes, offset: bytes) -> _Field:
 
 
 def _operations(call: Call, words: tuple[bytes, ...]) -> list[_Operation]:
-    operations = [*islice(_parse(call, words), _MAX_OPERATIONS + 1)]
-    if len(operations) > _MAX_OPERATIONS:
-        raise CommandError(f"BITFIELD takes up to {_MAX_OPERATIONS} operations")
+    if call.counts_all_work:
+        call.spend(_WORD_STEPS * len(words))
+        return [*_parse(call, words)]
+    operations = [*islice(_parse(call, words), _LEVEL_3_MAX_OPERATIONS + 1)]
+    if len(operations) > _LEVEL_3_MAX_OPERATIONS:
+        raise CommandError(f"BITFIELD takes up to {_LEVEL_3_MAX_OPERATIONS} operations")
     return operations
 
 
 def _parse(call: Call, words: tuple[bytes, ...]) -> Iterator[_Operation]:
     overflow, position = b"WRAP", 0
     while position < len(words):
+        pause_point()
         name = words[position].upper()
         length = _LENGTHS.get(name, 0)
         arguments = words[position + 1 : position + length]
@@ -131,8 +137,16 @@ def _execute(string: bytearray, operation: _Operation) -> int | None:
     return new if operation.name == b"INCRBY" else old
 
 
+def _each(operations: list[_Operation]) -> Iterator[_Operation]:
+    """Yields the operations, with pause points."""
+    for part in in_parts(operations, _OPERATIONS_PER_PART):
+        yield from part
+
+
 def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
-    writes = any(word[:7].upper() in {b"SET", b"INCRBY"} for word in words[2:])
+    writes = any(
+        word[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(words[2:]) for word in part
+    )
     return [(words[1], READ | WRITE if writes else READ)]
 
 
@@ -147,19 +161,22 @@ def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
 )
 def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     operations = _operations(call, words)
-    value: bytes | bytearray = string_in(call, key) or b""
-    written = [
-        (each.field.start // 8, -(-each.field.end // 8))
-        for each in operations
-        if each.name != b"GET"
-    ]
-    if not written:
-        return [each.field.read(value) for each in operations]
-    string = call.database.growing(key, max(stop for _, stop in written), written)
-    return [
-        each.field.read(string) if each.name == b"GET" else _execute(string, each)
-        for each in operations
-    ]
+    value = string_in(call, key)
+    end = max((each.field.end for each in _each(operations) if each.name != b"GET"), default=0)
+    if not end:
+        return [each.field.read(value or b"") for each in _each(operations)]
+    length = -(-end // 8)
+    lengthened(call, key, value, length, [(0, 0)])  # an undo has to know the old length
+    replies: list[int | None] = []
+    for part in in_parts(operations, _OPERATIONS_PER_PART):
+        fields = [each.field for each in part if each.name != b"GET"]
+        written = [(field.start // 8, -(-field.end // 8)) for field in fields]
+        string = call.database.growing(key, length, written)
+        replies += [
+            each.field.read(string) if each.name == b"GET" else _execute(string, each)
+            for each in part
+        ]
+    return replies
 
 
 @BITS.command(
@@ -170,7 +187,7 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
 )
 def bitfield_ro(call: Call, key: bytes, *words: bytes) -> Reply:
     operations = _operations(call, words)
-    if any(each.name != b"GET" for each in operations):
+    if any(each.name != b"GET" for each in _each(operations)):
         raise CommandError("BITFIELD_RO only supports the GET subcommand")
     value = string_in(call, key) or b""
-    return [each.field.read(value) for each in operations]
+    return [each.field.read(value) for each in _each(operations)]

@@ -1,15 +1,19 @@
 """The commands on the bits of strings. The first bit is the highest one of the first byte."""
 
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import reduce
 
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply
-from quorate.kv.strings import string_in
+from quorate.kv.string_parts import joined
+from quorate.kv.strings import check_room, length_of, lengthened, string_in, strings_in
 from quorate.kv.syntax import parse_integer
+from quorate.kv.values import String
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.slices import in_parts, pause_point
 
 BITS = Family("bitmap", "Bits of strings")
 
@@ -20,16 +24,24 @@ _OPERATIONS: dict[bytes, Callable[[int, int], int]] = {
 }
 
 
+_PART_BYTES = 64 * 1024
+"""This much of a string is turned into an integer at a time."""
+_UNIFORM = (bytes(_PART_BYTES), b"\xff" * _PART_BYTES)
+_CONVERTED_PER_STEP = 48
+"""Bytes that are turned into an integer, or back."""
+_OPERAND_STEPS = 8
+_OPERANDS_PER_PART = 16
+
 MAX_WORK = 4 * 1024 * 1024
-"""Commands that look at more bytes are refused, for others wait meanwhile."""
-_BYTES_PER_STEP = 32
+"""Before level 7, commands that look at more bytes are refused."""
+_LEVEL_6_BYTES_PER_STEP = 32
 
 
-def _check_work(call: Call, size: int) -> None:
+def _check_old_limit(call: Call, size: int) -> None:
     if size > MAX_WORK:
         raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
     if call.is_scripted:
-        call.spend(size // _BYTES_PER_STEP)
+        call.spend(size // _LEVEL_6_BYTES_PER_STEP)
 
 
 def parse_offset(call: Call, offset: bytes, unit: int = 1) -> int:
@@ -67,8 +79,7 @@ def setbit(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
     position, mask = _place(call, offset)
     if value not in {b"0", b"1"}:
         raise CommandError("bit is not an integer or out of range")
-    string_in(call, key)
-    string = call.database.growing(key, position + 1, [(position, position + 1)])
+    string = lengthened(call, key, string_in(call, key), position + 1, [(position, position + 1)])
     old = string[position]
     string[position] = old | mask if value == b"1" else old & ~mask
     return int(old & mask > 0)
@@ -87,13 +98,24 @@ def _range(length: int, words: tuple[bytes, ...]) -> tuple[int, int]:
     return bits * start, bits * min(end + 1, units)
 
 
-def _bits(call: Call, value: bytes | bytearray, start: int, end: int) -> int:
+def _parts(call: Call, start: int, end: int) -> Iterator[tuple[int, int]]:
+    """Cuts a range of bits into shorter ones, with pause points between them."""
+    if start < end and not call.counts_all_work:
+        _check_old_limit(call, (end - start) // 8)
+    while start < end:
+        stop = min(end, 8 * (start // 8 + _PART_BYTES))
+        yield start, stop
+        start = stop
+        if start < end:
+            pause_point()
+
+
+def _bits(value: String, start: int, end: int) -> int:
     """Returns the bits from `start` to before `end` as an integer."""
-    if start >= end:
-        return 0
-    _check_work(call, (end - start) // 8)
     number = int.from_bytes(value[start // 8 : -(-end // 8)])
-    return number >> -end % 8 & (1 << end - start) - 1
+    if start % 8 or end % 8:
+        return number >> -end % 8 & (1 << end - start) - 1
+    return number
 
 
 @BITS.command(
@@ -107,7 +129,9 @@ def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
     if len(words) == 1:
         raise CommandError("syntax error")
     value = string_in(call, key) or b""
-    return _bits(call, value, *_range(len(value), words)).bit_count()
+    start, end = _range(len(value), words)
+    call.spend_from_level_7(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
+    return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(call, start, end))
 
 
 @BITS.command(
@@ -127,11 +151,18 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
     start, end = _range(len(value), words)
     if start >= end:
         return -1
-    found = _bits(call, value, start, end)
-    if bit == b"0":
-        found ^= (1 << end - start) - 1
-    if found:
-        return end - found.bit_length()
+    skipped = _UNIFORM[bit == b"0"]
+    for first, stop in _parts(call, start, end):
+        size = (stop - first) // 8
+        call.spend_from_level_7(size // COPIED_PER_STEP)
+        if value.startswith(skipped, first // 8):
+            continue
+        call.spend_from_level_7(size // _CONVERTED_PER_STEP)
+        found = _bits(value, first, stop)
+        if bit == b"0":
+            found ^= (1 << stop - first) - 1
+        if found:
+            return stop - found.bit_length()
     return end if bit == b"0" and len(words) < 2 else -1
 
 
@@ -141,6 +172,7 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
     "Sets a key to the AND, OR or XOR of the bits of strings, or to the NOT of one. Shorter ones "
     "are filled up with 0. Answers the length in bytes.",
     level=2,
+    is_slow=True,
     keys="w r",
 )
 def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
@@ -149,17 +181,50 @@ def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Rep
         raise CommandError("syntax error")
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("BITOP NOT must be called with a single source key.")
-    values = [string_in(call, key) or b"" for key in keys]
-    _check_work(call, sum(map(len, values)))
-    length = max(map(len, values))
-    if call.is_scripted:  # short strings are filled up
-        call.spend(length * (len(values) - 1) // _BYTES_PER_STEP)
-    numbers = [int.from_bytes(value) << 8 * (length - len(value)) for value in values]
-    if name == b"NOT":
-        numbers.append((1 << 8 * length) - 1)
-    if length:
-        result = reduce(_OPERATIONS.get(name, operator.xor), numbers)
-        call.database.set(destination, result.to_bytes(length))
+    strings = strings_in(call, keys, is_strict=True)
+    values = [string for part in in_parts(strings) for string in part if string]
+    length = max(max(map(len, part), default=0) for part in in_parts(values))
+    size = length_of(values)
+    if call.counts_all_work:
+        call.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
     else:
+        _check_old_limit(call, size)
+        if call.is_scripted:  # as if short strings were filled up
+            call.spend(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
+    if not length:
         call.database.delete(destination)
+        return 0
+    check_room(call, destination, length)
+    if name == b"AND" and len(values) < len(keys):
+        values = []
+    call.database.set(destination, joined(_combined(name, values, length), length))
     return length
+
+
+def _combined(name: bytes, values: list[String], length: int) -> Iterator[bytes]:
+    """Yields the result of `BITOP` in parts, but for zeros at its end.
+
+    The first byte is the lowest one of an integer, so a short string needs no filling.
+    """
+    operation = _OPERATIONS[b"XOR" if name == b"NOT" else name]
+    for start in range(0, length, _PART_BYTES):
+        if not values:
+            return
+        stop = min(start + _PART_BYTES, length)
+        # Short operands are combined among themselves: each costs its own length only.
+        by_magnitude: dict[int, int] = {}
+        longer: list[String] = []
+        for part in in_parts(values, _OPERANDS_PER_PART):
+            for value in part:
+                piece = value[start:stop]
+                number, magnitude = int.from_bytes(piece, "little"), len(piece).bit_length()
+                if magnitude in by_magnitude:
+                    number = operation(by_magnitude[magnitude], number)
+                by_magnitude[magnitude] = number
+                if len(value) > stop:
+                    longer.append(value)
+        result = reduce(operation, by_magnitude.values())
+        if name == b"NOT":
+            result ^= (1 << 8 * (stop - start)) - 1
+        yield result.to_bytes(stop - start, "little")
+        values = [] if name == b"AND" and len(longer) < len(values) else longer

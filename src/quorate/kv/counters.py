@@ -1,23 +1,35 @@
 """The commands that add to numbers in strings."""
 
+from typing import Final
+
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
-from quorate.kv.long_double import add, format_float, parse_float
+from quorate.kv.long_double import LONGEST_FLOAT, add, format_float, parse_float
 from quorate.kv.replies import Reply
-from quorate.kv.strings import string_in
+from quorate.kv.strings import check_room, string_in
 from quorate.kv.syntax import MAX_INTEGER, parse_integer
+from quorate.kv.values import String
 
 COUNTERS = Family("string", "Numbers in strings")
 _DECIMAL = b"%d"  # with a literal format, mypyc never frees a number of 63 bits
+_LONGEST_INTEGER: Final = 20
+_FLOAT_STEPS: Final = 300
+
+
+def _beginning(string: String, longest: int) -> bytes:
+    """Returns a number's text. Of a longer string, only enough is copied to refuse it."""
+    return bytes(string if len(string) <= longest else string[: longest + 1])
 
 
 def _add(call: Call, key: bytes, increment: int) -> int:
     database = call.database
     old = string_in(call, key)
-    total = (0 if old is None else parse_integer(bytes(old))) + increment
+    total = (0 if old is None else parse_integer(_beginning(old, _LONGEST_INTEGER))) + increment
     if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
         raise CommandError("increment or decrement would overflow")
+    if old is None:
+        check_room(call, key, _LONGEST_INTEGER)
     database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
     return total
 
@@ -78,7 +90,9 @@ def decrby(call: Call, key: bytes, decrement: int) -> Reply:
 def incrbyfloat(call: Call, key: bytes, number: bytes) -> Reply:
     database = call.database
     old = string_in(call, key)
-    before = parse_float(b"0" if old is None else bytes(old))
+    call.spend_from_level_7(_FLOAT_STEPS)
+    before = parse_float(b"0" if old is None else _beginning(old, LONGEST_FLOAT))
     total = format_float(add(before, parse_float(number)))
+    check_room(call, key, len(total))
     database.set(key, total, None if old is None else database.deadline(key))
     return total

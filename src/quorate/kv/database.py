@@ -573,14 +573,6 @@ class Database:
             return [key for key in keys if self.size_of(key) is not None]
         return keys
 
-    def beginning_with(self, start: bytes) -> list[bytes]:
-        """Returns the keys that begin with these bytes, sorted."""
-        buckets = self._values.buckets()
-        found = [key for bucket in buckets for key in bucket if key.startswith(start)]
-        if self._expired or self._field_deadlines:
-            found = [key for key in found if self.get(key) is not None]
-        return sorted(found)
-
     def random_key(self, below: Callable[[int], int]) -> bytes | None:
         """Returns a random key; None if there is none.
 

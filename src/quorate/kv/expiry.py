@@ -4,7 +4,9 @@ from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply
+from quorate.kv.strings import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.syntax import MAX_INTEGER
+from quorate.kv.values import String, Value
 
 EXPIRY = Family("generic", "Time to live")
 
@@ -23,6 +25,10 @@ def _deadline(call: Call, key: bytes) -> int:
 def _left_ms(call: Call, key: bytes) -> int:
     deadline_ms = _deadline(call, key)
     return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - call.time_ms)
+
+
+def _pay_for_change(call: Call, value: Value) -> None:
+    call.spend_from_level_7(DEADLINE_STEPS + (0 if isinstance(value, String) else UNPACK_STEPS))
 
 
 def _seconds(time_ms: int) -> int:
@@ -135,6 +141,7 @@ def _expire(call: Call, key: bytes, time_ms: int, start_ms: int, command: str) -
         or ("LT" in options and old is not None and deadline_ms >= old)
     ):
         return 0
+    _pay_for_change(call, value)
     if deadline_ms <= call.time_ms:
         database.delete(key)
     else:
@@ -152,5 +159,6 @@ def persist(call: Call, key: bytes) -> Reply:
     value = call.database.get(key)
     if value is None or call.database.deadline(key) is None:
         return 0
+    _pay_for_change(call, value)
     call.database.set(key, value)
     return 1

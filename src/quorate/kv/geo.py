@@ -1,7 +1,7 @@
 """The commands on positions of single members. A position is a score of a sorted set."""
 
+from collections.abc import Iterator
 from functools import partial
-from itertools import takewhile
 
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.definition import Family
@@ -14,12 +14,16 @@ from quorate.kv.parsing import syntax_error
 from quorate.kv.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.kv.sorted_sets import zadd
 from quorate.kv.sorted_value import SortedSet
+from quorate.slices import in_parts, pause_point
 
 GEO = Family("geo", "Positions on the earth")
 geo_command = partial(GEO.command, level=COLLECTIONS_LEVEL, is_raw=True)
 
 POSITION_STEPS = 30
 """To turn a position from text into a score, or back."""
+FURTHER_POSITION_STEPS = 20
+"""What level 7 adds to that."""
+POSITIONS_PER_PART = 256
 POSITION_BYTES = 44
 """Of both coordinates in a reply."""
 
@@ -33,11 +37,14 @@ def position_reply(score: float) -> Reply:
     return [DoubleText((b"%.17f" % each).rstrip(b"0").rstrip(b".")) for each in position_of(score)]
 
 
-def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> list[float | None]:
+def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
+    """Yields the score of each member, with pause points."""
     places = call.collection(key, SortedSet)
     call.spend(POSITION_STEPS * len(members))
+    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(members))
     call.check_reply(POSITION_BYTES * len(members))
-    return [places.get(member) for member in members]
+    for part in in_parts(members, POSITIONS_PER_PART):
+        yield from map(places.get, part)
 
 
 @geo_command(
@@ -47,14 +54,20 @@ def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> list[float | 
 )
 def geoadd(call: Call, key: bytes, *words: bytes) -> Reply:
     call.spend(POSITION_STEPS * len(words) // 3)
-    options = [*takewhile(lambda word: word in {b"NX", b"XX", b"CH"}, map(bytes.upper, words))]
-    if (len(words) - len(options)) % 3 or (b"NX" in options and b"XX" in options):
+    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(words) // 3)
+    first, options = 0, set()
+    while first < len(words) and (option := words[first].upper()) in {b"NX", b"XX", b"CH"}:
+        pause_point()
+        options.add(option)
+        first += 1
+    if (len(words) - first) % 3 or options >= {b"NX", b"XX"}:
         raise syntax_error()
-    pairs: list[bytes] = []
-    for start in range(len(options), len(words), 3):
-        longitude, latitude, member = words[start : start + 3]
-        pairs += format_double(score_at(parse_position(longitude, latitude))), member
-    return zadd(call, key, *options, *pairs)
+    pairs = [*words[:first]]
+    for starts in in_parts(range(first, len(words), 3), POSITIONS_PER_PART):
+        for start in starts:
+            longitude, latitude, member = words[start : start + 3]
+            pairs += format_double(score_at(parse_position(longitude, latitude))), member
+    return zadd(call, key, *pairs)
 
 
 @geo_command(

@@ -6,6 +6,7 @@ from quorate.kv.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_o
 from quorate.kv.parsing import syntax_error
 from quorate.kv.sorted_value import SortedSet
 from quorate.kv.syntax import parse_integer
+from quorate.slices import pause_point
 
 _UNITS_M = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 
@@ -75,6 +76,7 @@ class Search:
         """Reads all options, and checks that they fit together."""
         position = 0
         while position < len(words):
+            pause_point()
             name = words[position].upper()
             end = position + 1 + options.get(name, 0)
             self.given.add(name)

@@ -5,6 +5,12 @@ long as one match of a short name and seconds for a pattern of a megabyte. What 
 on the length of the name and hardly on that of the pattern, and nothing is kept.
 """
 
+from quorate.slices import pause_point
+
+_ROUNDS_PER_PAUSE = 1_024
+_CLASS_ROUNDS_PER_PAUSE = 16
+"""A class is read again for each byte that is tried."""
+
 _STAR, _QUESTION, _OPEN, _BACKSLASH = b"*?[\\"
 _CLOSE, _CARET, _DASH = b"]^-"
 
@@ -14,7 +20,11 @@ def glob_matches(pattern: bytes, name: bytes) -> bool:
     position = at = 0
     after_star: int | None = None  # where the pattern goes on after its last star so far,
     tried = 0  # and up to where in the name that star has been stretched
+    rounds = 0
     while True:
+        rounds += 1
+        if rounds % _ROUNDS_PER_PAUSE == 0:
+            pause_point()
         if position < len(pattern) and pattern[position] == _STAR:
             position += 1
             if position == len(pattern):
@@ -36,8 +46,17 @@ def glob_matches(pattern: bytes, name: bytes) -> bool:
 
 def glob_steps(pattern: bytes, names: list[bytes]) -> int:
     """Returns about how many steps (`Call.spend`) it can take to match these names."""
-    retried = len(pattern.removesuffix(b"*").partition(b"*")[2])
-    return 2 * len(pattern) * len(names) + retried * sum(map(len, names))
+    return steps_to_match(pattern, len(names), sum(map(len, names)))
+
+
+def steps_to_match(pattern: bytes, count: int, size: int) -> int:
+    """Returns `glob_steps` for this number of names with this total length."""
+    return 2 * len(pattern) * count + len(retried_part(pattern)) * size
+
+
+def retried_part(pattern: bytes) -> bytes:
+    """Returns what stands behind the first star, and so may be tried at every byte of a name."""
+    return pattern.removesuffix(b"*").partition(b"*")[2]
 
 
 def _match_one(pattern: bytes, position: int, byte: int) -> int | None:
@@ -60,8 +79,11 @@ def _match_class(pattern: bytes, position: int, byte: int) -> int | None:
     end = len(pattern)
     excluded = position < end and pattern[position] == _CARET
     position += excluded
-    found = False
+    found, rounds = False, 0
     while position < end and pattern[position] != _CLOSE:
+        rounds += 1
+        if rounds % _CLASS_ROUNDS_PER_PAUSE == 0:
+            pause_point()
         if pattern[position] == _BACKSLASH and position + 1 < end:
             position += 1
             found |= pattern[position] == byte

@@ -8,8 +8,11 @@ This module stays interpreted, for the reason that `trigonometry` gives.
 
 import math
 import struct
+from collections.abc import Iterable
+from itertools import chain
 
 from quorate.kv.syntax import MAX_INTEGER
+from quorate.slices import pause_point
 
 _INDEX_BITS = 14
 REGISTERS = 1 << _INDEX_BITS
@@ -19,6 +22,7 @@ _MASK = 2**64 - 1
 _SEED = 0xADC83B19
 _FACTOR = 0xC6A4A7935BD1E995
 _words = struct.Struct("<Q").iter_unpack
+_HASHED_PER_PAUSE = 8 * 1024
 
 _HIGH_BITS = int.from_bytes(b"\x80" * REGISTERS)
 _ALPHA = 0.7213475204444817  # 1 / (2 ln 2)
@@ -29,10 +33,15 @@ def _hash(element: bytes) -> int:
     length = len(element)
     whole = length & ~7
     state = _SEED ^ (length * _FACTOR & _MASK)
-    if whole:
-        for (word,) in _words(element[:whole]):
+    start = 0
+    while start < whole:
+        if start:
+            pause_point()
+        stop = start + _HASHED_PER_PAUSE
+        for (word,) in _words(element[start : min(whole, stop)]):
             mixed = word * _FACTOR & _MASK
             state = (state ^ (mixed ^ mixed >> 47) * _FACTOR) * _FACTOR & _MASK
+        start = stop
     if whole < length:
         state = (state ^ int.from_bytes(element[whole:], "little")) * _FACTOR & _MASK
     state = (state ^ state >> 47) * _FACTOR & _MASK
@@ -45,12 +54,14 @@ def register_and_rank(element: bytes) -> tuple[int, int]:
     return bits & REGISTERS - 1, (rest & -rest).bit_length()
 
 
-def union(several: list[bytes]) -> bytes:
+def union(several: Iterable[bytes]) -> bytes:
     """Returns the highest rank of each register."""
-    if len(several) == 1:
-        return several[0]
-    highest = 0
-    for ranks in map(int.from_bytes, several):
+    others = iter(several)
+    first, second = next(others, bytes(REGISTERS)), next(others, None)
+    if second is None:
+        return first
+    highest = int.from_bytes(first)
+    for ranks in map(int.from_bytes, chain([second], others)):
         # One subtraction compares all bytes: a high bit stays where the new rank is not lower.
         differences = (ranks | _HIGH_BITS) - highest
         not_lower = differences & _HIGH_BITS

@@ -1,5 +1,6 @@
 """The commands on HyperLogLogs: strings that estimate how many distinct elements were added."""
 
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -20,8 +21,9 @@ from quorate.kv.hyperloglog_format import (
 )
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import OK, Reply
-from quorate.kv.strings import string_in
+from quorate.kv.strings import KEYS_PER_PART, LOOKUP_STEPS, check_room, string_in
 from quorate.kv.values import String
+from quorate.slices import in_parts
 
 HYPERLOGLOGS = Family("hyperloglog", "HyperLogLogs")
 _command = partial(HYPERLOGLOGS.command, level=COLLECTIONS_LEVEL, is_raw=True)
@@ -35,6 +37,7 @@ _ENCODE_SPARSE_STEPS: Final = 6_000
 _ESTIMATE_STEPS: Final = 2_500
 _LONG_CODE_STEPS: Final = 2
 _SHORT_CODES_PER_STEP: Final = 16
+_ELEMENTS_PER_PART: Final = 32
 
 
 def _hyperloglog_in(call: Call, key: bytes) -> String | None:
@@ -47,20 +50,28 @@ def _hyperloglog_in(call: Call, key: bytes) -> String | None:
 def _store(call: Call, key: bytes, string: bytes) -> None:
     if len(string) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
+    check_room(call, key, len(string))
     database = call.database
     database.set(key, string, None if database.get(key) is None else database.deadline(key))
 
 
 def _union_of(call: Call, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """Returns the registers of the union, and whether all strings are sparse."""
-    several, are_sparse = [], True
-    for key in keys:
-        string = _hyperloglog_in(call, key)
-        if string is not None:
-            call.spend(_DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string)))
-            several.append(decode(string))
-            are_sparse = are_sparse and not is_dense(string)
-    return union(several), are_sparse
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    are_sparse = True
+
+    def decoded() -> Iterator[bytes]:  # one at a time: each is far longer than its string may be
+        nonlocal are_sparse
+        for part in in_parts(keys, KEYS_PER_PART):
+            for key in part:
+                string = _hyperloglog_in(call, key)
+                if string is not None:
+                    call.spend(_DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string)))
+                    are_sparse = are_sparse and not is_dense(string)
+                    yield decode(string)
+
+    registers = union(decoded())
+    return registers, are_sparse
 
 
 def _walk_steps(string: bytes | bytearray) -> int:
@@ -69,15 +80,16 @@ def _walk_steps(string: bytes | bytearray) -> int:
 
 
 def _add_to_dense(call: Call, key: bytes, old: String, elements: tuple[bytes, ...]) -> bool:
-    higher = [
-        (register, rank)
-        for register, rank in map(register_and_rank, elements)
-        if rank > dense_rank(old, register)
-    ]
+    higher: dict[int, int] = {}
+    for part in in_parts(elements, _ELEMENTS_PER_PART):
+        for register, rank in map(register_and_rank, part):
+            if rank > (higher.get(register) or dense_rank(old, register)):
+                higher[register] = rank
     if higher:
         string = call.database.growing(key, DENSE_BYTES, [(0, DENSE_BYTES)])
-        for register, rank in higher:
-            raise_rank(string, register, rank)
+        for changes in in_parts([*higher.items()]):
+            for register, rank in changes:
+                raise_rank(string, register, rank)
     return bool(higher)
 
 
@@ -85,10 +97,15 @@ def _add_to_sparse(call: Call, key: bytes, old: String | None, elements: tuple[b
     # On a copy: a later element may find the string damaged.
     string, has_changed = bytearray(old or EMPTY), old is None
     steps = _SEARCH_STEPS + _walk_steps(string)
-    for register, rank in dict.fromkeys(map(register_and_rank, elements)):
-        if not is_dense(string):
-            call.spend(steps)
-        has_changed |= raise_rank(string, register, rank)
+    seen: set[tuple[int, int]] = set()
+    for part in in_parts(elements, _ELEMENTS_PER_PART):
+        for register_with_rank in map(register_and_rank, part):
+            if not is_dense(string):
+                if register_with_rank in seen:
+                    continue
+                seen.add(register_with_rank)
+                call.spend(steps)
+            has_changed |= raise_rank(string, *register_with_rank)
     if has_changed:
         _store(call, key, bytes(string))
     return has_changed

@@ -31,6 +31,7 @@ _MAX_LISTPACK_VALUE = 64
 _MAX_LISTPACK_BYTES = 8192
 _LISTED_BYTES = 2
 _FIELD_BYTES = 110
+_MEMBER_STEPS = 6
 _SAMPLES = 5
 MAX_SAMPLES = 1_000
 """`MEMORY USAGE` looks at no more fields, for others wait meanwhile."""
@@ -113,6 +114,7 @@ def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
     if value is None:
         return None
     if name == b"ENCODING":
+        call.spend_from_level_7(_MEMBER_STEPS * inspected_members(value))
         return _encoding(value)
     if name == b"REFCOUNT":
         return 1

@@ -1,32 +1,57 @@
 """The commands on keys of any type, and on whole databases."""
 
-import re
+from collections.abc import Iterator, Sequence
 
 from quorate.kv.collection import Collection
 from quorate.kv.database import Database
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
-from quorate.kv.glob import glob_matches, glob_steps
+from quorate.kv.glob import glob_steps
+from quorate.kv.hashed_dict import BUCKET_KEYS
 from quorate.kv.keyspace import DATABASES, Call
 from quorate.kv.list_value import List
+from quorate.kv.members import HASHED_PER_STEP, check_replacement
+from quorate.kv.name_filter import NameFilter
+from quorate.kv.parts import sorted_in_parts
+from quorate.kv.ranks import in_order
 from quorate.kv.replies import OK, Reply, SimpleString
-from quorate.kv.scanning import DEFAULT_COUNT, limit_count, parse_cursor
+from quorate.kv.scanning import DEFAULT_COUNT, check_count, matching, parse_cursor, scan_pages
+from quorate.kv.strings import (
+    CHANGE_STEPS,
+    KEYS_PER_PART,
+    LOOKUP_STEPS,
+    UNPACK_STEPS,
+    as_reply,
+    strings_in,
+)
 from quorate.kv.syntax import parse_integer
-from quorate.kv.values import String, copy_of, type_of, wrong_type
+from quorate.kv.values import String, copy_of, type_of
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.slices import in_parts, pause_point
 
 KEYS = Family("generic", "Keys and databases")
 INTERNAL = Family("internal")
 """What a node itself asks for."""
 
 _USUAL_RANGE_BYTES = 256 * 1024
-_MAX_KEYS = 50_000
-"""In a larger database, `KEYS` would take more than about 20 ms."""
-_MAX_COPIED = 100_000
-"""A value with more members would take `COPY` more than about 20 ms."""
-_MAX_MATCHED = 5_000
-"""The same for keys that have to be compared with more than the plain beginning of a pattern."""
+_LONGEST_TYPE = 16
+_MAX_SORTED_KEYS = 50_000
+"""`KEYS` answers more in the order of `SCAN`, which takes a fraction of the time."""
+
+_LEVEL_2_MAX_KEYS = 50_000
+_LEVEL_2_MAX_MATCHED = 5_000
+"""Keys that have to be compared with more than the plain beginning of a pattern."""
+_LEVEL_3_MAX_COPIED = 100_000
+
 _SCANNED_STEPS = 8
-_plain_beginning = re.compile(rb"[^*?\[\\]*").match
+_LISTED_STEPS = 2
+_ORDERED_STEPS = 3
+_SORTED_STEPS = 6
+_COPIED_MEMBER_STEPS = 3
+_RENAME_STEPS = 40
+_CLEAR_STEPS = 100
+_DRAWN_KEYS = 1_000
+"""`RANDOMKEY` puts about this many in order."""
 
 
 @KEYS.command(
@@ -36,14 +61,28 @@ _plain_beginning = re.compile(rb"[^*?\[\\]*").match
     keys="-",
 )
 def exists(call: Call, *keys: bytes) -> Reply:
-    return sum(call.database.get(key) is not None for key in keys)
+    database = call.database
+    if len(keys) == 1:
+        return int(database.size_of(keys[0]) is not None)
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    count = 0
+    for part in in_parts(keys, KEYS_PER_PART):
+        count += sum([database.size_of(key) is not None for key in part])
+    return count
 
 
 @KEYS.command(
     "DEL key [key ...]", "write", "Removes keys at one instant. Answers how many existed."
 )
 def del_(call: Call, *keys: bytes) -> Reply:
-    return sum([call.database.delete(key) for key in keys])
+    database = call.database
+    call.spend_from_level_7(CHANGE_STEPS * len(keys))
+    if len(keys) == 1:
+        return int(database.delete(keys[0]))
+    count = 0
+    for part in in_parts(keys, KEYS_PER_PART):
+        count += sum([database.delete(key) for key in part])
+    return count
 
 
 @KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
@@ -73,7 +112,7 @@ def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
     if call.database.get(key) is None:
         raise CommandError("no such key")
     if key != newkey:
-        call.database.rename(key, newkey)
+        _rename(call, key, newkey)
     return OK
 
 
@@ -89,8 +128,14 @@ def renamenx(call: Call, key: bytes, newkey: bytes) -> Reply:
         raise CommandError("no such key")
     if call.database.get(newkey) is not None:
         return 0
-    call.database.rename(key, newkey)
+    _rename(call, key, newkey)
     return 1
+
+
+def _rename(call: Call, key: bytes, newkey: bytes) -> None:
+    call.spend_from_level_7(_RENAME_STEPS)
+    check_replacement(call, newkey, len(newkey) - len(key))
+    call.database.rename(key, newkey)
 
 
 def _other_database(call: Call, number: int) -> Database:
@@ -105,6 +150,7 @@ def _other_database(call: Call, number: int) -> Database:
     "Copies a value with its time to live. Answers 1, or 0 if there is none, or if the other key "
     "exists and REPLACE is not given.",
     level=3,
+    is_slow=True,
     keys="r w",
 )
 def copy(call: Call, source: bytes, destination: bytes) -> Reply:
@@ -116,8 +162,16 @@ def copy(call: Call, source: bytes, destination: bytes) -> Reply:
     value = database.get(source)
     if value is None or ("REPLACE" not in options and other.get(destination) is not None):
         return 0
-    if not isinstance(value, String) and len(value) > _MAX_COPIED:
-        raise CommandError(f"COPY takes values of up to {_MAX_COPIED} members, this has more")
+    if isinstance(value, String):
+        call.spend_from_level_7(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
+    elif call.counts_all_work:
+        call.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
+    elif len(value) > _LEVEL_3_MAX_COPIED:
+        raise CommandError(
+            f"COPY takes values of up to {_LEVEL_3_MAX_COPIED} members, this has more"
+        )
+    size = (database.size_of(source) or 0) + len(destination) - len(source)
+    call.check_growth(size - (other.size_of(destination) or 0))
     other.set(destination, copy_of(value), database.deadline(source))
     return 1
 
@@ -134,8 +188,11 @@ def move(call: Call, key: bytes, db: int) -> Reply:
     other = _other_database(call, db)
     if other is call.database:
         raise CommandError("source and destination objects are the same")
-    if call.database.get(key) is None or other.get(key) is not None:
+    value = call.database.get(key)
+    if value is None or other.get(key) is not None:
         return 0
+    copied = len(value) if isinstance(value, String) else 0
+    call.spend_from_level_7(_RENAME_STEPS + copied // COPIED_PER_STEP)
     call.database.move(key, other)
     return 1
 
@@ -158,7 +215,7 @@ def replies(call: Call, *keys: bytes) -> Reply:
         max(value.content_bytes // len(value), min(value.content_bytes, _USUAL_RANGE_BYTES))
         if isinstance(value, Collection)
         else len(value or b"")
-        for value in map(call.database.get, keys)
+        for value in map(call.database.get, _each(keys))
     )
 
 
@@ -181,7 +238,7 @@ def keyspace(call: Call) -> Reply:
 )
 def watch(call: Call, *keys: bytes) -> Reply:
     index, database = call.keyspace.clock.index, call.database
-    return [(index, database.get(key) is not None) for key in keys]
+    return [(index, database.size_of(key) is not None) for key in _each(keys)]
 
 
 # `QUORATE.READ` has the name and the categories of `GET` here, so the same rules allow it.
@@ -189,12 +246,7 @@ def watch(call: Call, *keys: bytes) -> Reply:
     "GET key [key ...]", "readonly fast @string", "The index of the last entry, and strings."
 )
 def read(call: Call, *keys: bytes) -> Reply:
-    found = [call.database.get(key) for key in keys]
-    values = [value for value in found if value is None or isinstance(value, String)]
-    if len(values) < len(found):
-        raise wrong_type()
-    call.check_reply(sum(len(value) for value in values if value is not None))
-    return [call.keyspace.clock.index, [None if v is None else bytes(v) for v in values]]
+    return [call.keyspace.clock.index, as_reply(call, strings_in(call, keys, is_strict=True))]
 
 
 # `QUORATE.TYPE` is allowed by the rules for `TYPE`.
@@ -202,13 +254,19 @@ def read(call: Call, *keys: bytes) -> Reply:
     "TYPE key [key ...]", "readonly fast @keyspace", "The last index, and types.", keys="-"
 )
 def types(call: Call, *keys: bytes) -> Reply:
-    return [call.keyspace.clock.index, [_type(call, key) for key in keys]]
+    return [call.keyspace.clock.index, [_type(call, key) for key in _each(keys)]]
 
 
 @INTERNAL.command("LENGTHS key [key ...]", "readonly", "The total length of some strings.")
 def lengths(call: Call, *keys: bytes) -> Reply:
-    values = [call.database.get(key) for key in keys]
+    values = map(call.database.get, _each(keys))
     return sum(len(value) for value in values if isinstance(value, String))
+
+
+def _each(keys: Sequence[bytes]) -> Iterator[bytes]:
+    """Yields the keys, with pause points."""
+    for part in in_parts(keys, KEYS_PER_PART):
+        yield from part
 
 
 def _type(call: Call, key: bytes) -> str:
@@ -240,46 +298,82 @@ def scan(call: Call, cursor: bytes) -> Reply:
     count = options.get("COUNT", DEFAULT_COUNT)
     pattern, type_ = options.get("MATCH"), options.get("TYPE")
     assert isinstance(count, int)
-    count = limit_count(count, pattern if isinstance(pattern, bytes) else b"")
-    following, keys = call.database.scan(start, count)
-    if call.is_scripted:
-        call.spend(_SCANNED_STEPS * min(count, len(call.database)))
-        call.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
-    if isinstance(pattern, bytes):
-        keys = [key for key in keys if glob_matches(pattern, key)]
-    if isinstance(type_, bytes):
-        wanted = type_.lower().decode(errors="replace")
-        keys = [key for key in keys if _type(call, key) == wanted]
-    return [b"%d" % following, keys]
+    database = call.database
+
+    def read_page(first: int, page_names: int) -> tuple[int, list[bytes]]:
+        call.spend_from_level_7(_steps_to_order(database, page_names + BUCKET_KEYS))
+        following, keys = database.scan(first, page_names)
+        if call.is_scripted and not call.counts_all_work:
+            call.spend(_SCANNED_STEPS * min(page_names, len(database)))
+            call.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
+        if isinstance(pattern, bytes):
+            keys = matching(call, pattern, keys)
+        if isinstance(type_, bytes):
+            call.spend_from_level_7(UNPACK_STEPS * len(keys))
+            wanted = type_[:_LONGEST_TYPE].lower().decode(errors="replace")
+            keys = [key for key in _each(keys) if _type(call, key) == wanted]
+        return following, keys
+
+    text = pattern if isinstance(pattern, bytes) else b""
+    return scan_pages(call, start, check_count(count), text, read_page)
+
+
+def _steps_to_order(database: Database, count: int) -> int:
+    """Returns the cost of going through this many keys in order."""
+    stored, size = database.stored
+    return min(count, stored) * (_SCANNED_STEPS + size // max(1, stored) // HASHED_PER_STEP)
 
 
 @KEYS.command(
     "KEYS pattern",
     "readonly @dangerous",
-    "All keys that a pattern describes. In a large database it is refused: use SCAN.",
+    "All keys that a pattern describes. Other commands wait meanwhile: prefer SCAN.",
     level=2,
     is_slow=True,
 )
 def keys(call: Call, pattern: bytes) -> Reply:
-    plain = _plain_beginning(pattern)
-    assert plain is not None  # it may be empty
-    start, rest = plain[0], pattern[plain.end() :]
-    database = call.database
-    if len(database) <= _MAX_KEYS:
-        found = database.beginning_with(start)
-        if rest != b"*" and len(found) <= _MAX_MATCHED:
-            if call.is_scripted:
-                call.spend(glob_steps(rest, found))
-            found = [key for key in found if glob_matches(rest, key[len(start) :])]
-            rest = b"*"
-        if rest == b"*":
-            call.check_reply(sum(map(len, found)))
-            return found
-    raise CommandError("the database is too large for KEYS: use SCAN")
+    database, name_filter = call.database, NameFilter(pattern)
+    if len(database) > _LEVEL_2_MAX_KEYS and not call.counts_all_work:
+        raise _too_large_for_keys()
+    stored, size = database.stored
+    call.spend_from_level_7(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
+    groups: list[list[bytes]] = []
+    for bucket in database.buckets():
+        pause_point()
+        if candidates := name_filter.candidates(bucket):
+            groups.append(database.existing(candidates))
+    if name_filter.rest != b"*" and not call.counts_all_work:
+        if sum(map(len, groups)) > _LEVEL_2_MAX_MATCHED:
+            raise _too_large_for_keys()
+        if call.is_scripted:
+            call.spend(glob_steps(name_filter.rest, [key for group in groups for key in group]))
+    name_filter.narrow(call, groups)
+    return _ordered(call, groups)
+
+
+def _too_large_for_keys() -> CommandError:
+    return CommandError("the database is too large for KEYS: use SCAN")
+
+
+def _ordered(call: Call, groups: list[list[bytes]]) -> list[bytes]:
+    """Returns the keys from some buckets as a reply, in an order that all servers share."""
+    count = sum(map(len, groups))
+    is_sorted = count <= _MAX_SORTED_KEYS
+    call.spend_from_level_7((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
+    found: list[bytes] = []
+    size = 0
+    for group in groups:
+        pause_point()
+        size += sum(map(len, group))
+        call.check_reply(size)
+        found += group if is_sorted else in_order(group)
+        group.clear()
+    return sorted_in_parts(found) if is_sorted else found
 
 
 @KEYS.command("RANDOMKEY", "readonly", "A random key, or nil.", level=2)
 def randomkey(call: Call) -> Reply:
+    call.spend_from_level_7(_steps_to_order(call.database, _DRAWN_KEYS))
     return call.database.random_key(call.random().below)
 
 
@@ -290,6 +384,7 @@ def randomkey(call: Call) -> Reply:
     level=2,
 )
 def flushall(call: Call) -> Reply:
+    call.spend_from_level_7(3 * _CLEAR_STEPS)
     call.keyspace.clear()
     return OK
 
@@ -301,6 +396,7 @@ def flushall(call: Call) -> Reply:
     level=2,
 )
 def flushdb(call: Call) -> Reply:
+    call.spend_from_level_7(_CLEAR_STEPS)
     call.keyspace.clear(call.database)
     return OK
 
@@ -320,5 +416,6 @@ def swapdb(call: Call, first: bytes, second: bytes) -> Reply:
             raise CommandError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
         raise CommandError("DB index is out of range")
+    call.spend_from_level_7(_RENAME_STEPS)
     call.keyspace.swap(*numbers)
     return OK

@@ -12,7 +12,7 @@ from quorate.kv.errors import CommandError
 
 _SIGNIFICANT_BITS = 64
 _DECIMALS = 17
-_LONGEST = 600
+LONGEST_FLOAT = 600
 _LARGEST = 10**600
 """Greater numbers are refused; Redis goes on to about 10**4932. Python can convert this many digits
 whatever `PYTHONINTMAXSTRDIGITS` says."""
@@ -26,7 +26,7 @@ def parse_float(text: bytes) -> Fraction:
     Raises:
         CommandError: the text is no finite decimal number.
     """
-    if len(text) <= _LONGEST and _is_decimal(text):
+    if len(text) <= LONGEST_FLOAT and _is_decimal(text):
         number = _rounded(Fraction(text.decode()))
         if abs(number) < _LARGEST:
             return number

@@ -8,41 +8,77 @@ from typing import Final
 
 from quorate.kv.database import MAX_SCANNED_BYTES
 from quorate.kv.errors import CommandError
-from quorate.kv.glob import glob_matches, glob_steps
+from quorate.kv.glob import glob_steps, retried_part
 from quorate.kv.hash_value import Hash
 from quorate.kv.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.keyed import Keyed, ValueT
 from quorate.kv.keyspace import Call
 from quorate.kv.members import HASHED_PER_STEP, checked
+from quorate.kv.name_filter import NameFilter
 from quorate.kv.parsing import syntax_error
 from quorate.kv.replies import Reply
 from quorate.kv.syntax import parse_integer
+from quorate.slices import in_parts, pause_point
 
 DEFAULT_COUNT: Final = 10
 _LONGEST_CURSOR: Final = 20
-_MAX_COUNT: Final = 1_000
-"""A scan looks at no more names at a time, whatever its COUNT says, for others wait meanwhile."""
-_MAX_PATTERN_BYTES: Final = 1024
-_MAX_COMPARED_BYTES: Final = 100_000
-"""For the same reason, a long pattern is compared with fewer names at a time."""
+_PAGE_NAMES: Final = 1_000
+"""A scan goes page by page. Before level 7, one call takes one page, whatever its COUNT says."""
+_PAGE_PATTERN_BYTES: Final = 100_000
+"""A page has fewer names if the pattern is long."""
+_LEVEL_2_MAX_PATTERN_BYTES: Final = 1024
+_NAMES_PER_PAUSE: Final = 256
 _SCAN_STEPS: Final = 8
+_FOUND_STEPS: Final = 4
 _COMPARED_PER_STEP: Final = 4
+
+ReadPage = Callable[[int, int], tuple[int, list[bytes]]]
+"""Takes a cursor and a count. Returns the next cursor, and the words for the reply."""
 
 
 def parse_cursor(cursor: bytes) -> int:
     """Returns an unsigned integer of 64 bits."""
-    if not cursor.isdigit() or len(cursor) > _LONGEST_CURSOR or int(cursor) >= 2**64:
+    if len(cursor) > _LONGEST_CURSOR or not cursor.isdigit() or int(cursor) >= 2**64:
         raise CommandError("invalid cursor")
     return int(cursor)
 
 
-def limit_count(count: int, pattern: bytes = b"") -> int:
-    """Checks COUNT and MATCH. Returns how many names one call looks at."""
+def check_count(count: int) -> int:
+    """Returns a valid COUNT."""
     if count < 1:
         raise syntax_error()
-    if len(pattern) > _MAX_PATTERN_BYTES:
-        raise CommandError(f"pattern exceeds maximum allowed size ({_MAX_PATTERN_BYTES} bytes)")
-    return min(count, _MAX_COUNT, _MAX_COMPARED_BYTES // (len(pattern) + 1))
+    return count
+
+
+def scan_pages(call: Call, cursor: int, count: int, pattern: bytes, read_page: ReadPage) -> Reply:
+    """Looks at about `count` names; at fewer if they are long, or the work or reply would fail."""
+    if len(pattern) > _LEVEL_2_MAX_PATTERN_BYTES and not call.counts_all_work:
+        raise CommandError(
+            f"pattern exceeds maximum allowed size ({_LEVEL_2_MAX_PATTERN_BYTES} bytes)"
+        )
+    page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
+    last_step = (call.steps + call.max_steps) // 2  # the other half is for one page and the reply
+    cursor, found = read_page(cursor, min(count, page_names))
+    size = sum(map(len, found))
+    while call.counts_all_work and cursor and count > page_names and call.steps < last_step:
+        count -= page_names
+        following, more = read_page(cursor, min(count, page_names))
+        size += sum(map(len, more))
+        if size > call.max_reply_bytes // 2:
+            break
+        cursor = following
+        found += more
+    return [b"%d" % cursor, found]
+
+
+def matching(call: Call, pattern: bytes, names: list[bytes]) -> list[bytes]:
+    """Returns those names of a page that a pattern describes. Pays from level 7 on."""
+    if pattern == b"*":
+        return names
+    name_filter = NameFilter(pattern)
+    groups = [name_filter.candidates(part) for part in in_parts(names, _NAMES_PER_PAUSE)]
+    name_filter.narrow(call, groups)
+    return [name for group in groups for name in group]
 
 
 def scan_members(
@@ -66,19 +102,28 @@ def scan_members(
     if not len(collection):
         return [b"0", []]
     count, pattern, has_values = _parse_options(arguments[1:], is_hash=isinstance(collection, Hash))
-    # The part of a pattern behind its first star may be tried at every byte of a member.
-    retried = len(pattern.removesuffix(b"*").partition(b"*")[2])
-    following, members = next_page(call, collection, cursor, count, max(1, retried))
-    compared = len(pattern) * len(members) + retried * sum(map(len, members))
-    call.spend(glob_steps(pattern, members) if call.is_scripted else compared // _COMPARED_PER_STEP)
-    found: list[bytes] = []
-    for member in members:
-        value = collection.value_at(member, call.keyspace.clock.now_ms)
-        if value is not None and glob_matches(pattern, member):
-            found.append(member)
-            if as_text is not None and has_values:
-                found.append(as_text(value))
-    return [b"%d" % following, checked(call, found)]
+    retried, now_ms = len(retried_part(pattern)), call.keyspace.clock.now_ms
+
+    def read_page(start: int, page_names: int) -> tuple[int, list[bytes]]:
+        weight = 1 if call.counts_all_work else max(1, retried)
+        following, members = next_page(call, collection, start, page_names, weight)
+        if call.counts_all_work:
+            call.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
+        elif call.is_scripted:
+            call.spend(glob_steps(pattern, members))
+        else:
+            compared = len(pattern) * len(members) + retried * sum(map(len, members))
+            call.spend(compared // _COMPARED_PER_STEP)
+        found: list[bytes] = []
+        for member in matching(call, pattern, members):
+            value = collection.value_at(member, now_ms)
+            if value is not None:
+                found.append(member)
+                if as_text is not None and has_values:
+                    found.append(as_text(value))
+        return following, checked(call, found) if start == cursor else found
+
+    return scan_pages(call, cursor, count, pattern, read_page)
 
 
 def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, bytes, bool]:
@@ -86,6 +131,7 @@ def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, byt
     count, pattern, has_values = DEFAULT_COUNT, b"*", True
     rest = iter(words)
     for word in rest:
+        pause_point()
         option = word.upper()
         if option == b"NOVALUES":
             if not is_hash:
@@ -96,10 +142,10 @@ def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, byt
         if argument is None or option not in {b"COUNT", b"MATCH"}:
             raise syntax_error()
         if option == b"COUNT":
-            count = limit_count(parse_integer(argument))
+            count = check_count(parse_integer(argument))
         else:
             pattern = argument
-    return limit_count(count, pattern), pattern, has_values
+    return count, pattern, has_values
 
 
 def next_page(
@@ -121,4 +167,6 @@ def next_page(
             return position, page
         last = position
         page.append(member)
+        if len(page) % _NAMES_PER_PAUSE == 0:
+            pause_point()
     return 0, page

@@ -6,6 +6,7 @@ from quorate.kv.access import READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.errors import CommandError
 from quorate.kv.parsing import syntax_error
 from quorate.kv.syntax import parse_integer
+from quorate.slices import pause_point
 
 
 class SortOptions:
@@ -31,6 +32,7 @@ class SortOptions:
         self.destination: bytes | None = None
         rest = [*reversed(words)]
         while rest:
+            pause_point()
             name = rest.pop().upper()
             if name in {b"ASC", b"DESC"}:
                 self.is_descending = name == b"DESC"
@@ -67,5 +69,8 @@ def keys_to_sort(words: list[bytes]) -> UsedKeys:
         return keys
     if options.destination is not None:
         keys.append((options.destination, WRITE))
-    patterns = [each for each in (options.by or b"", *options.gets) if b"*" in each]
-    return keys + [(pattern, READ_ALL) for pattern in patterns[:1]]
+    for pattern in (options.by or b"", *options.gets):
+        pause_point()
+        if b"*" in pattern:
+            return [*keys, (pattern, READ_ALL)]
+    return keys

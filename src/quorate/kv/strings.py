@@ -1,16 +1,33 @@
 """The commands on strings."""
 
+from collections.abc import Sequence
+from typing import Final
+
 from quorate.kv.access import READ, WRITE, UsedKeys
 from quorate.kv.definition import ALWAYS, Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
+from quorate.kv.members import check_replacement
+from quorate.kv.packing import KEY_BYTES
 from quorate.kv.replies import OK, Reply
+from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.syntax import MAX_INTEGER, Options, parse_integer
-from quorate.kv.values import String, wrong_type
+from quorate.kv.values import Growing, String, wrong_type
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.slices import in_parts
 
 STRINGS = Family("string", "Strings")
 
 _EXPIRY = "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
+
+KEYS_PER_PART: Final = 64
+"""Between two pause points. A key may be long, or hold a thousand members that are freed."""
+LOOKUP_STEPS: Final = 6
+UNPACK_STEPS: Final = 30
+"""To look at a key that holds a collection, which may be packed."""
+CHANGE_STEPS: Final = 12
+"""To set or remove one of several keys."""
+DEADLINE_STEPS: Final = 25
 
 
 def string_in(call: Call, key: bytes) -> String | None:
@@ -21,19 +38,84 @@ def string_in(call: Call, key: bytes) -> String | None:
     raise wrong_type()
 
 
+def strings_in(call: Call, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
+    """Returns the string in each key, or None. Another type is an error if `is_strict`."""
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    strings: list[String | None] = []
+    for part in in_parts(keys, KEYS_PER_PART):
+        for key in part:
+            value = call.database.get(key)
+            if value is None or isinstance(value, String):
+                strings.append(value)
+            elif is_strict:
+                raise wrong_type()
+            else:
+                call.spend_from_level_7(UNPACK_STEPS)
+                strings.append(None)
+    return strings
+
+
+def length_of(strings: Sequence[String | None]) -> int:
+    """Returns how many bytes these strings have together."""
+    length = 0
+    for part in in_parts(strings):
+        for string in part:
+            if string is not None:
+                length += len(string)
+    return length
+
+
+def as_reply(call: Call, strings: list[String | None]) -> list[bytes | None]:
+    """Returns the strings as bytes, unless they are too long for a reply."""
+    length = length_of(strings)
+    call.check_reply(length)
+    call.spend_from_level_7(length // COPIED_PER_STEP)
+    reply: list[bytes | None] = []
+    for part in in_parts(strings, KEYS_PER_PART):
+        reply += [None if string is None else frozen(string) for string in part]
+    return reply
+
+
+def check_room(call: Call, key: bytes, length: int) -> None:
+    """Refuses a command if the key cannot get a string of this length; see `Call.check_growth`."""
+    size = KEY_BYTES + len(key) + length
+    if not call.keyspace.has_room_for(size):  # rare, so most writes save a lookup
+        check_replacement(call, key, size)
+
+
+def lengthened(
+    call: Call, key: bytes, old: String | None, length: int, parts: list[tuple[int, int]]
+) -> Growing:
+    """Pays for the zeros that `Database.growing` adds to the old string, and calls it.
+
+    That may copy the string first, on some servers and not on others. It does so once for each
+    string and snapshot, and is not counted: else each `SETBIT` would cost the whole string.
+    """
+    added = length - (0 if old is None else len(old))
+    if added > 0:
+        call.spend_from_level_7(added // COPIED_PER_STEP)
+        check_room(call, key, length)
+    return call.database.growing(key, length, parts)
+
+
 def _set(call: Call, key: bytes, value: bytes, deadline_ms: int | None = None) -> Reply:
     if len(value) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
+    if deadline_ms is not None:
+        call.spend_from_level_7(DEADLINE_STEPS)
+    check_room(call, key, len(value))
     call.database.set(key, value, deadline_ms)
     return OK
 
 
 @STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.")
 def get(call: Call, key: bytes) -> Reply:
-    value = call.database.get(key)
-    if value is None or type(value) is bytes:
-        return value
-    return bytes(string_in(call, key) or b"")
+    value = string_in(call, key)
+    if value is None:
+        return None
+    if call.counts_all_work:
+        call.check_reply(len(value))
+    return value if type(value) is bytes else copy_string(value)
 
 
 @STRINGS.command(
@@ -43,10 +125,7 @@ def get(call: Call, key: bytes) -> Reply:
     "string, gives nil.",
 )
 def mget(call: Call, *keys: bytes) -> Reply:
-    found = [call.database.get(key) for key in keys]
-    values = [value if isinstance(value, String) else None for value in found]
-    call.check_reply(sum(len(value) for value in values if value is not None))
-    return [None if value is None else bytes(value) for value in values]
+    return as_reply(call, strings_in(call, keys, is_strict=False))
 
 
 @STRINGS.command(
@@ -73,12 +152,11 @@ def _key_of_set(words: list[bytes]) -> UsedKeys:
     keys=_key_of_set,
 )
 def set_(call: Call, key: bytes, value: bytes) -> Reply:
-    if len(value) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
     database, options = call.database, call.options
     if not options:
-        database.set(key, value)
-        return OK
+        return _set(call, key, value)
+    if len(value) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
     deadline_ms = _deadline(options, call.time_ms, "set")
     compares = "IFEQ" in options
     previous = string_in(call, key) if compares or "GET" in options else None
@@ -87,12 +165,12 @@ def set_(call: Call, key: bytes, value: bytes) -> Reply:
     if refusal not in options and (not compares or previous == options["IFEQ"]):
         if "KEEPTTL" in options and old is not None:
             deadline_ms = database.deadline(key)
-        database.set(key, value, deadline_ms)
+        _set(call, key, value, deadline_ms)
     elif "GET" not in options:
         return None
     if "GET" not in options:
         return OK
-    return None if previous is None else bytes(previous)
+    return None if previous is None else frozen(previous)
 
 
 def _deadline(options: Options, now_ms: int, command: str) -> int | None:
@@ -122,11 +200,34 @@ def _deadline(options: Options, now_ms: int, command: str) -> int | None:
     "Sets several keys at one instant. Answers OK.",
 )
 def mset(call: Call, *pairs: bytes) -> Reply:
-    if max(map(len, pairs[1::2])) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
-    for key, value in zip(pairs[::2], pairs[1::2], strict=True):
-        call.database.set(key, value)
+    database, positions = call.database, range(0, len(pairs), 2)
+    call.spend_from_level_7(CHANGE_STEPS * len(positions))
+    size = 0
+    for part in in_parts(positions):
+        for at in part:
+            if len(pairs[at + 1]) > call.keyspace.max_value_bytes:
+                raise call.keyspace.too_long()
+            size += KEY_BYTES + len(pairs[at]) + len(pairs[at + 1])
+    if call.counts_all_work and not call.keyspace.has_room_for(size):
+        call.check_growth(size - _size_of_distinct(call, pairs[::2]))
+    for part in in_parts(positions, KEYS_PER_PART):
+        for at in part:
+            database.set(pairs[at], pairs[at + 1])
     return OK
+
+
+def _size_of_distinct(call: Call, keys: Sequence[bytes]) -> int:
+    """Returns the computed memory of those keys that exist."""
+    call.spend(LOOKUP_STEPS * len(keys))
+    seen: set[bytes] = set()
+    total = 0
+    for part in in_parts(keys, KEYS_PER_PART):
+        for key in part:
+            size = call.database.size_of(key)
+            if size is not None and key not in seen:
+                seen.add(key)
+                total += size
+    return total
 
 
 @STRINGS.command(
@@ -135,8 +236,10 @@ def mset(call: Call, *pairs: bytes) -> Reply:
     "Appends to the value of a key, which begins empty. Answers the new length.",
 )
 def append(call: Call, key: bytes, value: bytes) -> Reply:
-    if len(string_in(call, key) or b"") + len(value) > call.keyspace.max_value_bytes:
+    length = len(string_in(call, key) or b"") + len(value)
+    if length > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
+    check_room(call, key, length)
     return call.database.append(key, value)
 
 
@@ -182,8 +285,10 @@ def psetex(call: Call, key: bytes, milliseconds: int, value: bytes) -> Reply:
     level=2,
 )
 def msetnx(call: Call, *pairs: bytes) -> Reply:
-    if any(call.database.get(key) is not None for key in pairs[::2]):
-        return 0
+    call.spend_from_level_7(LOOKUP_STEPS * len(pairs) // 2)
+    for part in in_parts(pairs, 2 * KEYS_PER_PART):
+        if any(call.database.get(key) is not None for key in part[::2]):
+            return 0
     mset(call, *pairs)
     return 1
 
@@ -199,7 +304,7 @@ def msetnx(call: Call, *pairs: bytes) -> Reply:
 def getset(call: Call, key: bytes, value: bytes) -> Reply:
     old = string_in(call, key)
     _set(call, key, value)
-    return None if old is None else bytes(old)
+    return None if old is None else frozen(old)
 
 
 @STRINGS.command(
@@ -215,7 +320,7 @@ def getdel(call: Call, key: bytes) -> Reply:
     if old is None:
         return None
     call.database.delete(key)
-    return bytes(old)
+    return frozen(old)
 
 
 @STRINGS.command(
@@ -232,7 +337,9 @@ def getex(call: Call, key: bytes) -> Reply:
     if value is None:
         return None
     deadline_ms = _deadline(options, call.time_ms, "getex")
-    reply = bytes(value)
+    if options:
+        call.spend_from_level_7(DEADLINE_STEPS)
+    reply = frozen(value)
     if deadline_ms is not None and deadline_ms <= call.time_ms:
         database.delete(key)
     elif options:
@@ -246,7 +353,9 @@ def _part(call: Call, key: bytes, start: int, end: int) -> bytes:
     if start < 0 and end < 0 and start > end:
         return b""
     start, end = [max(0, at + len(value) if at < 0 else at) for at in (start, end)]
-    return bytes(value[start : end + 1])
+    if call.counts_all_work:
+        call.check_reply(min(end + 1, len(value)) - start)
+    return copy_string(value, start, min(end + 1, len(value)))
 
 
 @STRINGS.command(
@@ -281,6 +390,6 @@ def setrange(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
     if start + len(value) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
     stop = start + len(value)
-    string = call.database.growing(key, stop, [(start, stop)])
+    string = lengthened(call, key, old, stop, [(start, stop)])
     string[start:stop] = value
     return len(string)

@@ -19,6 +19,7 @@ from quorate.kv.arguments import (
     parse_arguments,
 )
 from quorate.kv.errors import CommandError
+from quorate.slices import PART_ITEMS, pause_point
 
 _is_integer = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch  # no blanks, plus or leading zeros
 MAX_INTEGER = 2**63 - 1
@@ -167,7 +168,9 @@ class Syntax:
         options: Options = {}
         chosen: dict[int, bytes] = {}
         rest = iter(words)
-        for word in rest:
+        for number, word in enumerate(rest, 1):
+            if number % PART_ITEMS == 0:  # options may repeat
+                pause_point()
             token = word.upper()
             option = self._options.get(token)
             if option is None:
