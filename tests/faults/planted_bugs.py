@@ -86,7 +86,7 @@ def simulate_churn(seed):
 
 
 def simulate_upgrade(seed):
-    World(draw_options(seed, seconds=6, upgrade=True)).run()
+    World(draw_options(seed, seconds=6, upgrade=True, slices=False)).run()
 
 
 def simulate_users(seed):
@@ -101,9 +101,13 @@ def simulate_scripts(seed):
     World(RunOptions(seed=seed, seconds=6, tempo=3, scripts=True)).run()
 
 
+def simulate_slices(seed):
+    World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True)).run()
+
+
 def simulate_swarm(seed):
     """As `quorate swarm` does: longer, with fewer faults."""
-    World(draw_options(seed, seconds=60, upgrade=False)).run()
+    World(draw_options(seed, seconds=60, upgrade=False, slices=False)).run()
 
 
 def simulate_cores(seed):
@@ -257,6 +261,11 @@ UPGRADE = {
     transaction_plants.half_a_transaction_after_an_election: NOT_SERIALIZABLE,
 }
 
+SLICES = {
+    transaction_plants.read_enters_an_open_entry: NOT_SERIALIZABLE,
+    transaction_plants.snapshot_of_an_open_entry: STATE,
+}
+
 BROKEN_DISK = (
     "found term .* on its disk, where|is down: |this node has numbered|calls are not answered|"
     "has not noticed that its log is damaged|have different states|times in|is not on its disk|"
@@ -381,6 +390,7 @@ def _bugs():
         ("users", simulate_users, USERS),
         ("collections", simulate_collections, COLLECTIONS),
         ("scripts", simulate_scripts, SCRIPTS),
+        ("slices", simulate_slices, SLICES),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("cores", simulate_cores, CORES),
     ):

@@ -26,6 +26,7 @@ QUICK = {
     "upgrade/keys_expire_by_own_clock",
     "users/only_the_receiving_node_checks",
     "collections/spop_by_own_chance",
+    "slices/read_enters_an_open_entry",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",

@@ -1,10 +1,15 @@
 """Planted bugs of transactions."""
 
+import copy
+
 from quorate.kv import transactions
+from quorate.kv.keyspace import Call
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.requests import Transaction
+from quorate.node.read_queue import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
+from quorate.wire.resp_reply import encode_reply
 
 
 def watch_misses_a_change(patches):
@@ -68,3 +73,34 @@ def half_a_transaction_after_an_election(patches):
 
     patches.setattr(ReplicatedState, "apply", apply_entry)
     patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
+
+
+def read_enters_an_open_entry(patches):
+    """Quick reads do not wait for a transaction that has paused. They leave its `Call` alone."""
+    answer = ReadQueue.answer
+
+    def answer_at_once(self, slot, now):
+        state = self._replica.state
+        if slot.read.may_take_long or not state.is_entry_open:
+            return answer(self, slot, now)
+        machine = copy.copy(state.machine)
+        machine._call = Call(machine._keyspace)
+        machine._call.index, machine._call.level = state.last_applied, state.level
+        reply = slot.read.reply(machine.query(slot.read.query))
+        self._set_reply(slot, encode_reply(reply, slot.protocol))
+        return True
+
+    patches.setattr(ReadQueue, "answer", answer_at_once)
+
+
+def snapshot_of_an_open_entry(patches):
+    """A snapshot may begin while a transaction has paused."""
+    take_part = Replica.take_snapshot_part
+
+    def take_at_once(self, now):
+        is_busy, self.jobs.is_busy = self.jobs.is_busy, False
+        part = take_part(self, now)
+        self.jobs.is_busy = is_busy
+        return part
+
+    patches.setattr(Replica, "take_snapshot_part", take_at_once)

@@ -1,11 +1,12 @@
 """Raft keeps time while a command runs, and nothing else enters the state meanwhile.
 
-Here each pause point ends a slice, and a test decides how much time a turn takes.
+Here a test decides for how long each pause point ends a slice, and how much time a turn takes.
 """
+
+import math
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
-from tests.slice_timers import EveryPausePoint
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -14,20 +15,40 @@ TURN_US = 20_000
 MEMBERS = 6_000
 
 
-def long_write(rounds=60):
-    """Sets `a` at its beginning and `b` at its end, and pauses at least once in each round."""
-    rounds = [("SUNIONSTORE", "copy", "set")] * rounds
-    calls = [("SET", "a", 1), *rounds, ("SET", "b", 1)]
-    return encode("QUORATE.EXEC", 0, *[word for call in calls for word in (len(call), *call)])
+_CALLS = [("SET", "a", 1), *[("SUNIONSTORE", "copy", "set")] * 80, ("SET", "b", 1)]
+LONG_WRITE = encode("QUORATE.EXEC", 0, *[word for call in _CALLS for word in (len(call), *call)])
+"""Sets `a` at its beginning and `b` at its end, with a pause point in each command between."""
+
+
+class Timer:
+    """Ends a slice at each pause point, until a time, on all servers or on one."""
+
+    def __init__(self):
+        self.cluster = None
+        self.until = math.inf
+        self.is_on = True
+
+    def begin(self):
+        pass
+
+    def is_over(self):
+        return self.is_on and self.cluster.now < self.until
 
 
 def started(**options):
-    cluster = Cluster(timer=EveryPausePoint(), **options)
+    timer = Timer()
+    timer.cluster = cluster = Cluster(timer=timer, **options)
     cluster.run_until_led()
     cluster.leader.connect().send("SADD", "set", *range(1_000))
     cluster.leader.connect().send("RPUSH", "list", *["x"] * MEMBERS)
     cluster.run(SECOND // 5)
     return cluster
+
+
+def write_for(cluster, server, seconds):
+    """Sends a write that takes this long if a turn takes `TURN_US`."""
+    cluster.timer.until = cluster.now + seconds * SECOND
+    return sending(server, LONG_WRITE)
 
 
 @pytest.fixture
@@ -65,7 +86,7 @@ def await_replies(cluster, client, count=1, turn_us=TURN_US):
 def test_long_write_costs_no_election_and_is_in_the_log_once(cluster, role):
     leader, began = cluster.leader, cluster.now
     term, last_index = leader.node.raft.current_term, leader.node.raft.last_index
-    client = sending(leader if role == "leader" else cluster.followers[0], long_write())
+    client = write_for(cluster, leader if role == "leader" else cluster.followers[0], 2)
     (reply,) = await_replies(cluster, client)
     assert reply[-1] == b"OK"
     assert cluster.now - began > SECOND
@@ -76,7 +97,7 @@ def test_long_write_costs_no_election_and_is_in_the_log_once(cluster, role):
 def test_open_entry_is_not_seen(cluster):
     leader = cluster.leader
     applied, keys = leader.node.state.last_applied, leader.node.overview.figures.databases[0][0]
-    sending(leader, long_write())
+    write_for(cluster, leader, 1)
     step_until(cluster, lambda: is_busy(leader))
     reader = sending(leader, encode("MGET", "a", "b"))
     prober = sending(leader, encode("PING") + encode("INFO", "keyspace"))
@@ -90,7 +111,7 @@ def test_open_entry_is_not_seen(cluster):
 
 def test_writes_that_ask_for_lengths_wait_in_order(cluster):
     leader = cluster.leader
-    sending(leader, long_write())
+    write_for(cluster, leader, 1)
     step_until(cluster, lambda: is_busy(leader))
     client = sending(leader, (encode("GET", "b") + encode("GETSET", "b", 2)) * 2)
     assert await_replies(cluster, client, 4) == [b"1", b"1", b"2", b"2"]
@@ -98,7 +119,7 @@ def test_writes_that_ask_for_lengths_wait_in_order(cluster):
 
 def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cluster):
     leader = cluster.leader
-    sending(leader, long_write(300))
+    write_for(cluster, leader, 6)
     step_until(cluster, lambda: is_busy(leader))
     began = cluster.now
     reader, writer = sending(leader, encode("GET", "b")), sending(leader, encode("SET", "c", 1))
@@ -106,12 +127,12 @@ def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cl
     assert str(reply).startswith("UNKNOWN")
     assert 4 * SECOND < cluster.now - began < 5 * SECOND
     assert leader.node.replica.is_working(cluster.now)
-    assert await_replies(cluster, reader, turn_us=1_000) == [b"1"]
+    assert await_replies(cluster, reader) == [b"1"]
 
 
 def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
     follower = cluster.followers[0]
-    sending(cluster.leader, long_write(300))
+    write_for(cluster, cluster.leader, 6)
     step_until(cluster, lambda: is_busy(follower))
     for other in cluster.up:
         cluster.cut |= {(other.me, follower.me), (follower.me, other.me)}
@@ -157,34 +178,25 @@ def test_large_reply_to_a_write_is_encoded_over_several_turns(cluster):
 def test_stop_drops_the_open_entry(cluster):
     leader = cluster.leader
     applied = leader.node.state.last_applied
-    sending(leader, long_write())
+    write_for(cluster, leader, 1)
     step_until(cluster, lambda: is_busy(leader))
     leader.node.stop()
     assert leader.node.state.last_applied == applied
 
 
 def test_work_causes_a_snapshot():
-    cluster = started(snapshots=SnapshotSettings(max_work_steps=500_000))
+    cluster = started(snapshots=SnapshotSettings(max_work_steps=150_000))
     assert {server.node.raft.snapshot.index for server in cluster.up} == {0}
-    sending(cluster.leader, long_write(100))
+    sending(cluster.leader, LONG_WRITE)
     cluster.run(SECOND)
     last_index = cluster.leader.node.raft.last_index
     assert {server.node.raft.snapshot.index for server in cluster.up} == {last_index}
 
 
-class Switch(EveryPausePoint):
-    """Ends slices only on the server that it is set for."""
-
-    is_on = False
-
-    def is_over(self):
-        return self.is_on
-
-
 def with_slow_follower(cluster):
     """Returns a follower that is busy with a long write, which the others have finished."""
     slow = cluster.followers[0]
-    turn = slow.turn
+    turn, cluster.timer.is_on = slow.turn, False
 
     def slow_turn():
         cluster.timer.is_on = True
@@ -193,7 +205,7 @@ def with_slow_follower(cluster):
         return packets
 
     slow.turn = slow_turn
-    await_replies(cluster, sending(cluster.leader, long_write(300)))
+    await_replies(cluster, sending(cluster.leader, LONG_WRITE))
     step_until(cluster, lambda: is_busy(slow))
     return slow
 
@@ -204,15 +216,8 @@ def write_for_a_second(cluster):
         await_replies(cluster, sending(cluster.leader, encode("SET", "k", "x" * 1_000)))
 
 
-def switched(**options):
-    cluster = Cluster(timer=Switch(), **options)
-    cluster.run_until_led()
-    await_replies(cluster, sending(cluster.leader, encode("SADD", "set", *range(1_000))))
-    return cluster
-
-
 def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
-    cluster = switched(settings=Settings(max_unapplied_bytes=2_000))
+    cluster = started(settings=Settings(max_unapplied_bytes=2_000))
     slow = with_slow_follower(cluster)
     write_for_a_second(cluster)
     raft, leading = slow.node.raft, cluster.leader.node.raft
@@ -224,7 +229,7 @@ def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
 
 
 def test_leadership_goes_to_the_follower_that_has_applied_its_log():
-    cluster = switched()
+    cluster = started()
     slow = with_slow_follower(cluster)
     write_for_a_second(cluster)
     assert slow.node.raft.last_index == cluster.leader.node.raft.last_index

@@ -61,6 +61,7 @@ class SimulatedDriver:
         clock: of the server.
         rng: decides everything that is random.
         turn_us: see `ServerSettings`.
+        slice_us: how much longer a turn takes while a job is paused.
         happened: counts events by name.
 
     Attributes:
@@ -78,6 +79,7 @@ class SimulatedDriver:
         clock: Clock,
         rng: random.Random,
         turn_us: int,
+        slice_us: int,
         happened: Counter[str],
     ) -> None:
         self.snapshots = SnapshotJobs(
@@ -98,6 +100,8 @@ class SimulatedDriver:
         self._clock = clock
         self._rng = rng
         self._turn_us = turn_us
+        self._slice_us = slice_us
+        self._happened = happened
         self._turn_is_due = False
         self._is_batching = False
         self._cleaning_is_due = False
@@ -173,7 +177,8 @@ class SimulatedDriver:
     def schedule_turn(self) -> None:
         if not self._turn_is_due:
             self._turn_is_due = True
-            self._process.after(self._turn_us, partial(self._at_disk, self._run_turn))
+            delay_us = self._turn_us + self._slice_us * self._node.replica.jobs.is_busy
+            self._process.after(delay_us, partial(self._at_disk, self._run_turn))
 
     def _run_turn(self) -> None:
         self._turn_is_due = False
@@ -182,6 +187,8 @@ class SimulatedDriver:
         self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
         ready = self._node.take_ready(self._clock.now, submits=not self._is_batching)
         self._carry_out(ready.replica, ready.clients)
+        if self._node.replica.jobs.is_busy:
+            self._happened["job paused"] += 1
         if self._is_batching:
             self.schedule_turn()
         self._host.turn_ended()

@@ -162,7 +162,8 @@ class Invariants:
             self._check_change(server.id, raft, seen)
         if (now.last_index, now.last_term) != (seen.last_index, seen.last_term):
             self._check_log(server.id, raft)
-        if now.last_applied != seen.last_applied and now.last_applied % _SAMPLED == 0:
+        is_sampled = now.last_applied != seen.last_applied and now.last_applied % _SAMPLED == 0
+        if is_sampled and not node.state.is_entry_open:
             state = node.state
             self.check_state(server.id, AppliedState(state.last_applied, state.digest()))
         if now.log_start != seen.log_start:

@@ -20,6 +20,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         users: users, their passwords and their rules change while their clients work.
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         scripts: clients run Lua scripts and functions, some of which reach a limit.
+        slices: commands pause at drawn places, and servers execute them at different speeds.
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
         without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
@@ -33,6 +34,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     users: bool = False
     collections: bool = False
     scripts: bool = False
+    slices: bool = False
     tempo: int = 1
     without: tuple[str, ...] = ()
 
@@ -68,6 +70,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--users"] * self.users
         words += ["--collections"] * self.collections
         words += ["--scripts"] * self.scripts
+        words.append("--slices" if self.slices else "--no-slices")
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)
@@ -75,6 +78,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 _UPGRADES = 0.3
 """The share of runs of a swarm in which servers are upgraded."""
+_SLICED = 0.7
+"""The share in which commands pause."""
 
 
 def draw_options(
@@ -86,6 +91,7 @@ def draw_options(
     users: bool = False,
     collections: bool = False,
     scripts: bool = False,
+    slices: bool | None = None,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
@@ -100,6 +106,7 @@ def draw_options(
         users=users,
         collections=collections,
         scripts=scripts,
+        slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,
     )

@@ -11,7 +11,9 @@ from functools import partial
 
 import msgspec
 
+from quorate.kv.machine import KeyValueMachine
 from quorate.node.node import Node
+from quorate.node.service import TABLE
 from quorate.node.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import InstallSnapshot, PeerMessage
@@ -28,6 +30,7 @@ from quorate.testing.simulator.process import Process
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.testing.simulator.server_disk import CLUSTER_ID, ServerDisk
 from quorate.testing.simulator.settings import ServerSettings
+from quorate.testing.simulator.slices import DrawnSlices
 from quorate.testing.simulator.snapshot_jobs import AppliedState
 from quorate.testing.simulator.stream import Stream
 from quorate.wire.announcement import FEATURES, LEVELS
@@ -35,6 +38,11 @@ from quorate.wire.peer_hello import Hello
 
 FIRST_DATE_MS = 1_700_000_000_000
 """The true date when a run begins."""
+
+_SLICED_TABLE = msgspec.structs.replace(
+    TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
+)
+"""Has a pause point wherever it counts work, since the commands of a simulation are small."""
 
 
 class SimulatedServer:
@@ -51,6 +59,7 @@ class SimulatedServer:
         peer: returns another server by id.
         handshakes: servers exchange hellos and refuse each other, as in production. Without them,
             every server talks to every other, and no data ids are known.
+        slices: lets commands pause; without it they do not.
 
     Attributes:
         has_acted: whether anything has happened on it since `Invariants` set this to False.
@@ -77,6 +86,7 @@ class SimulatedServer:
         settings: ServerSettings,
         peer: Callable[[NodeId], "SimulatedServer"],
         handshakes: bool = False,
+        slices: DrawnSlices | None = None,
     ) -> None:
         self.id = member.id
         self.has_acted = False
@@ -97,6 +107,7 @@ class SimulatedServer:
         self._others = [other.id for other in members if other.id != member.id]
         self._process = Process(scheduler, self._note_activity)
         self._handshakes = handshakes
+        self._slices = slices
         self._starts = 0
         self._store: Store | None = None
         self._links: PeerLinks | None = None
@@ -176,6 +187,8 @@ class SimulatedServer:
             ),
             raft_state_bytes=self._store.raft_state_bytes,
             users=self._store.users,
+            service=TABLE if self._slices is None else _SLICED_TABLE,
+            timer=self._slices,
         )
         self._driver = SimulatedDriver(
             self.node,
@@ -186,6 +199,7 @@ class SimulatedServer:
             clock=self.clock,
             rng=self._rng,
             turn_us=self._settings.turn_us,
+            slice_us=0 if self._slices is None else self._slices.duration_us,
             happened=self.happened,
         )
         if self._handshakes:
@@ -254,6 +268,9 @@ class SimulatedServer:
         self._process.end()
         if self._links is not None:
             self._links.end()
+        if self.node is not None:
+            self.happened["ended in an open entry"] += self.node.state.is_entry_open
+            self.node.stop()
         driver, self._driver = self._driver, None
         self.node = self._store = self._links = None
         if driver is not None:

@@ -57,6 +57,7 @@ from quorate.testing.simulator.scheduler import Scheduler, Trace
 from quorate.testing.simulator.scripted_client import Script, ScriptedClient
 from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.settings import ClientSettings
+from quorate.testing.simulator.slices import DrawnSlices
 from quorate.testing.simulator.snapshot_jobs import AppliedState
 from quorate.testing.simulator.stream import Stream, StreamClient
 from quorate.testing.simulator.tolerance import Tolerance
@@ -233,6 +234,7 @@ class World:
                 settings=self._server_settings,
                 peer=servers.__getitem__,
                 handshakes=self._has_handshakes,
+                slices=self._draw_slices(member.id),
             )
         return servers
 
@@ -498,6 +500,11 @@ class World:
             if max_raft_state != NEVER and size > 2 * max_raft_state + _MIN_RAFT_STATE:
                 return f"the log of node {server.id} has {size} bytes"
         return "the logs differ in length" if len(applied) > 1 else ""
+
+    def _draw_slices(self, node: NodeId) -> DrawnSlices | None:
+        if not self._options.slices:
+            return None
+        return DrawnSlices(random.Random(f"slices of {node} in {self._options.seed}"))
 
     def _members(self) -> list[SimulatedServer]:
         members = self._invariants.configurations.latest.members

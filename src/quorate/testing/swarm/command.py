@@ -44,6 +44,11 @@ _MAX_SHRUNK = 3
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option(
+    "--slices/--no-slices",
+    default=None,
+    help="Whether commands pause, on servers of different speeds.  [default: drawn from the seed]",
+)
+@click.option(
     "--tempo",
     type=WholeNumber(min=1),
     help="Faults come this many times less often; all else is slower.  "
@@ -71,6 +76,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     users: bool,
     collections: bool,
     scripts: bool,
+    slices: bool | None,
     tempo: int | None,
     without: tuple[str, ...],
     page: Path | None,
@@ -91,6 +97,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             users=users,
             collections=collections,
             scripts=scripts,
+            slices=slices,
             tempo=tempo,
             without=without,
         )
