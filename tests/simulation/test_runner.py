@@ -40,9 +40,10 @@ def test_missing_options_are_drawn():
     assert draw_options(17, seconds=60) == draw_options(17, seconds=60)
     drawn = [draw_options(seed, seconds=60) for seed in range(100)]
     assert {options.churn for options in drawn} == {False, True}
+    assert {options.slices for options in drawn} == {False, True}
     assert len({options.tempo for options in drawn}) > 2
     for churn in (False, True):
-        assert draw_options(17, seconds=5, churn=churn, tempo=3) == RunOptions(
+        assert draw_options(17, seconds=5, churn=churn, tempo=3, slices=False) == RunOptions(
             seed=17, seconds=5, churn=churn, tempo=3
         )
 

@@ -86,6 +86,7 @@ def test_random_runs_with_upgrades_pass(first_seed):
     assert counts["expiring keys read"] >= 10 * SEEDS
     assert counts["transactions"] >= 50 * SEEDS
     assert counts["end all leadership"] >= SEEDS // 5
+    assert counts["job paused"] >= 10 * SEEDS
 
 
 @pytest.mark.long
@@ -136,7 +137,7 @@ def test_random_runs_with_scripts_pass(first_seed):
 
 def run_with_everything(seed):
     features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
-    World(draw_options(seed, seconds=6, tempo=3, **features)).run()
+    World(draw_options(seed, seconds=6, tempo=3, slices=False, **features)).run()
 
 
 @pytest.mark.long
