@@ -59,7 +59,9 @@ def budget_differs_between_nodes(patches):
     numbers, next_number = WeakKeyDictionary(), count()
 
     def take_some(host, call):
-        host.steps += numbers.setdefault(call.keyspace, next(next_number)) % 3 * host.max_steps // 53
+        host.steps += (
+            numbers.setdefault(call.keyspace, next(next_number)) % 3 * host.max_steps // 53
+        )
 
     _change_hosts(patches, take_some)
 

@@ -4,9 +4,10 @@ from quorate.kv.errors import CommandError
 from quorate.kv.glob import glob_matches
 from quorate.kv.help import help_on
 from quorate.kv.keyspace import databases_at
+from quorate.kv.query import Figures
 from quorate.kv.replies import OK, Reply
 from quorate.kv.syntax import MAX_INTEGER
-from quorate.kv.work import DEFAULT_MAX_WORK_MS, WORK_LEVEL
+from quorate.kv.work import WORK_LEVEL
 from quorate.node.cluster_settings import parse_between, set_failed
 from quorate.node.commands import Arguments
 from quorate.node.limits import NodeLimits
@@ -59,17 +60,12 @@ def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> 
 
 
 def config(
-    words: Arguments,
-    limits: NodeLimits,
-    level: int,
-    max_memory: int,
-    meter: Meter,
-    max_work_ms: int = DEFAULT_MAX_WORK_MS,
+    words: Arguments, limits: NodeLimits, level: int, figures: Figures, meter: Meter
 ) -> Reply:
     """Executes `CONFIG GET`, and `CONFIG SET` of the meter's settings and of what is so already."""
-    settings = _settings(limits, level, max_memory, meter)
+    settings = _settings(limits, level, figures.max_memory, meter)
     if level >= WORK_LEVEL:
-        settings["max-work-ms"] = str(max_work_ms)
+        settings["max-work-ms"] = str(figures.max_work_ms)
     match [words[1].upper(), *words[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")

@@ -128,7 +128,7 @@ class ServerCommands:
 
     def _config(self, words: Arguments, level: int) -> Reply:
         if [word.upper() for word in words[1:]] != [b"RESETSTAT"]:
-            return config(words, self._limits, level, self._overview.figures.max_memory, self.meter)
+            return config(words, self._limits, level, self._overview.figures, self.meter)
         self.statistics.reset()
         self.meter.reset_commands()
         return OK
