@@ -8,10 +8,12 @@ from tests.kv.server import Server
 from tests.slice_timers import run_in_slices
 
 from quorate.kv.keyspace import MAX_EXCESS_BYTES
+from quorate.kv.level1 import encode_command
 from quorate.kv.replies import OK, ErrorReply, Shape, Shaped
 from quorate.kv.reply_size import reply_bytes
 from quorate.kv.requests import (
     ProposeMaxMemory,
+    Request,
     SetMaxMemory,
     SetMaxWork,
     Transaction,
@@ -120,8 +122,8 @@ def test_price_lets_a_transaction_have_200_000_commands(words):
 def test_reads_of_a_large_string_that_fail_end_soon():
     """Each of them copied the string and then found its reply too long: minutes on every node."""
     server = Server()
-    server.apply(SetMaxWork("", 200))
-    server.write("SETBIT", "k", 500_000_000, 1)
+    server.apply(SetMaxWork("", 100))
+    server.write("SETBIT", "k", 300_000_000, 1)
     server.transact(*[("GET", "k")] * 10_000)
 
 
@@ -158,6 +160,28 @@ def test_transaction_that_outgrows_the_margin_is_undone():
     assert server.write("SET", "k", 1).code == "OOM"
 
 
+@pytest.mark.parametrize("words", [("SET", "k"), ("APPEND", "k"), ("MSET", "k")])
+def test_write_of_level_1_that_outgrows_the_margin_is_refused(words):
+    assert limited(MIB).write(*words, bytes(3 * MIB)).code == "OOM"
+
+
+def test_set_under_a_limit_keeps_its_position_in_an_entry_of_level_6():
+    """The random numbers of the next command follow from its position."""
+    popped = []
+    for first in (encode_command([b"SET", b"k", b"v"]), encode_words(b"INCR", b"k")):
+        server = Server(6)
+        server.apply(SetMaxMemory("", MIB))
+        server.write("SADD", "set", *range(100))
+        server.enter()
+        server.machine.apply(first)
+        popped.append(server.machine.apply(encode_words(b"SPOP", b"set", b"5")))
+    assert popped[0] == popped[1]
+
+
+def encode_words(*words):
+    return encode_request(Request(0, "", [*words]))
+
+
 @pytest.mark.parametrize("words", [("SET", "k"), ("HSET", "k", "f"), ("SETRANGE", "k", 0)])
 def test_what_undo_keeps_counts(words):
     server = limited(2 * MIB)
@@ -185,11 +209,11 @@ def test_key_that_is_written_again_and_again_is_kept_once(calls):
     server.write("SET", "string", bytes(200_000))
     server.write("SADD", "set", *range(200))
     encoded = encode_request(
-        Transaction("", [], [(0, [to_bytes(word) for word in each]) for each in calls] * 150)
+        Transaction("", [], [(0, [to_bytes(word) for word in each]) for each in calls] * 40)
     )
     server.enter()
-    with peak_below(2 * MIB):
-        assert len(decode_reply(server.machine.apply(encoded))) == 150 * len(calls)
+    with peak_below(MIB):
+        assert len(decode_reply(server.machine.apply(encoded))) == 40 * len(calls)
 
 
 def to_bytes(word):

@@ -133,6 +133,8 @@ class KeyValueMachine:
             keyspace.databases[0].set(decoded.key, decoded.value)
             if self._level >= WORK_LEVEL:
                 self._count_steps(COMMAND_STEPS + len(command) // COPIED_PER_STEP)
+            elif keyspace.max_memory:
+                self._position += 1  # the random numbers of levels 5 and 6 depend on it
             return OK_REPLY
         if not is_short:
             pause_point()
