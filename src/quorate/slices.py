@@ -30,7 +30,7 @@ class SliceTimer(Protocol):
         """Whether the slice has taken long enough."""
 
 
-class _Worker(greenlet):
+class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
     """Runs one job after the other, and tells its caller with each switch whether the job is done.
 
     Between jobs it does not refer to the node, so both can be freed.
