@@ -1,6 +1,11 @@
 import pytest
 from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.compatibility.released import NoHistoryError, released_python
+from tests.integration.compatibility.released import (
+    LEVEL_6,
+    NoHistoryError,
+    released_program,
+    released_python,
+)
 from tests.integration.machines import Machines
 
 
@@ -17,6 +22,15 @@ def python_of_release(tmp_path_factory):
 def released(python_of_release):
     """The first release's `quorate` command."""
     return (*python_of_release, "-m", "quorate.cli")
+
+
+@pytest.fixture(scope="session")
+def release_of_level_6(tmp_path_factory):
+    """The `quorate` command of the release that knows level 6."""
+    try:
+        return released_program(tmp_path_factory.mktemp("released"), LEVEL_6)
+    except NoHistoryError as error:
+        pytest.skip(str(error))
 
 
 @pytest.fixture

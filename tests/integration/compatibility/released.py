@@ -1,4 +1,4 @@
-"""The first release: its code from the repository's history, beside the code of this checkout."""
+"""Earlier releases: their code from the repository's history, beside the code of this checkout."""
 
 import io
 import subprocess
@@ -10,6 +10,8 @@ COMMIT = "1ef8e93"
 """Every later release works with its data and its running clusters."""
 LEVEL_2 = "06939c7"
 """The same holds for this one, which knows level 2."""
+LEVEL_6 = "0a299c1"
+"""And for release 0.2.0, which knows level 6."""
 
 _ROOT = Path(__file__).parents[3]
 
