@@ -67,6 +67,45 @@ def test_steps_under_steady_writes(latest_levels, level, step, node):
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
 
 
+DRAFT = Release("0.1.0", Levels(1, 7, draft=2))
+
+
+def with_drafts(offered, *, level, drafts=(2, 2, 2)):
+    cluster = Cluster(offered, level=level)
+    for node, draft in enumerate(drafts, start=1):
+        cluster.change(node, draft_level=7 if draft else 0, draft=draft)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("offered", "drafts", "level", "step", "node"),
+    [
+        ((6, 6, 6), (2, 2, 0), 6, "restart", 3),
+        ((7, 7, 7), (2, 1, 2), 6, "restart", 2),
+        ((6, 6, 6), (2, 2, 2), 1, "raise-level", None),
+        ((6, 6, 6), (2, 2, 2), 6, "done", None),
+        ((7, 7, 7), (2, 2, 2), 6, "raise-level", None),
+        ((7, 7, 7), (2, 2, 2), 7, "done", None),
+    ],
+)
+def test_a_draft_is_a_step_only_if_it_is_previewed(offered, drafts, level, step, node):
+    verdict = with_drafts(offered, level=level, drafts=drafts).judge(release=DRAFT)
+    assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
+
+
+def test_all_nodes_have_to_preview_a_draft():
+    (obstacle,) = with_drafts((7, 6, 7), level=6).judge(release=DRAFT).obstacles
+    assert obstacle.startswith("node 2 does not offer level 7, which is a draft: start all nodes")
+
+
+@pytest.mark.parametrize("node", [None, 2])
+@pytest.mark.parametrize(("draft", "rules"), [(1, "draft 1 of"), (0, "the released")])
+def test_the_data_of_another_draft_cannot_be_opened(node, draft, rules):
+    verdict = with_drafts((7, 7, 7), level=7, drafts=[draft] * 3).judge(node, DRAFT)
+    assert (verdict.is_safe, verdict.step) == (False, "other-release")
+    assert f"the data of a cluster with {rules} level 7" in verdict.obstacles[0]
+
+
 def test_versions_of_one_level_are_compared_as_numbers():
     cluster = Cluster((6, 6, 6), level=6)
     for node, version in enumerate(["0.10.0", "0.10.0", "0.9.1"], start=1):

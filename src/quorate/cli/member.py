@@ -227,10 +227,14 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 async def raise_level(leader: LeaderClient) -> str:
     """Lets the cluster use what its present release has and earlier ones have not.
 
-    All nodes need this release first. Nodes of earlier releases cannot come back afterwards.
+    All nodes need this release first. Nodes of earlier releases cannot come back afterwards. A
+    level that is still a draft needs `quorate serve --preview-level` on all nodes.
     """
     if _has_latest_level(before := await leader.status()):
-        return f"the cluster already has the latest level, {before.level}"
+        text = f"the cluster already has the latest level, {before.level}"
+        if before.level < before.draft_level:
+            text += f"; level {before.draft_level} is a draft, for nodes with --preview-level"
+        return text
     status = await leader.order(["RAISE"], _has_latest_level, command=b"QUORATE.LEVEL")
     return f"the cluster has level {status.level}"
 

@@ -24,6 +24,7 @@ from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
 from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import format_expiry
+from quorate.wire.announcement import LEVELS
 
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +52,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         client_address: where it serves clients; the address that was asked if it did not answer.
         pid: its process id.
         level: of the cluster, as far as the node has applied the log.
-        latest_level: the latest level that the node knows.
+        latest_level: the latest level that the node offers.
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: those that it uses for new connections.
@@ -188,15 +189,20 @@ def describe_builds(reports: Sequence[NodeReport]) -> str:
 
 
 def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
-    """Says how to raise the level of the cluster; None if it is the latest that a node knows."""
+    """Says how to raise the level of the cluster; None if it is the latest that a node offers."""
     # A node that has just started has not read the level yet.
     known = {r.id: (r.level or 1, r.latest_level or 1) for r in reports if r.last_applied}
     level = max((level for level, _ in known.values()), default=1)
     latest = max((latest for _, latest in known.values()), default=1)
     if level >= latest:
         return None
-    behind = [str(node) for node, (_, its_latest) in known.items() if its_latest < latest]
-    first = f"install the latest release on node {', '.join(behind)}, then " if behind else ""
+    behind = ", ".join(str(node) for node, (_, its_latest) in known.items() if its_latest < latest)
+    if not behind:
+        first = ""
+    elif LEVELS.draft_of(latest):
+        first = f"start node {behind} with this release and --preview-level, then "
+    else:
+        first = f"install the latest release on node {behind}, then "
     return (
         f"The cluster has level {level}. To use what level {latest} adds, {first}run "
         "`quorate member raise-level`."

@@ -15,7 +15,7 @@ from quorate.cli.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.parameters import NodeNumber, Seconds, answer_timeout_option
 from quorate.cli.survey import Survey, survey
 from quorate.cli.upgrade_obstacles import same_leader
-from quorate.cli.upgrade_verdict import MemberReport, Release, Verdict, judge
+from quorate.cli.upgrade_verdict import MemberReport, Release, Verdict, judge, offered_level
 from quorate.runtime.access import Access
 from quorate.wire.announcement import LEVELS
 
@@ -126,7 +126,9 @@ def _print(verdict: Verdict, release: Release) -> None:
             print_plain_table(_HEADINGS, rows, sys.stdout)
         click.echo()
     level = "" if verdict.level is None else f" The cluster has level {verdict.level}."
-    click.echo(f"This release is {release.version} and knows {release.levels}.{level}")
+    levels = release.levels
+    draft = f", the last as draft {levels.draft}" if levels.draft else ""
+    click.echo(f"This release is {release.version} and knows {levels}{draft}.{level}")
     for line in _advice(verdict, release) if verdict.is_safe else _refusal(verdict):
         click.echo(line)
 
@@ -152,11 +154,14 @@ def _advice(verdict: Verdict, release: Release) -> Iterator[str]:
         if member.release == "earlier":
             yield "Next: start it with this release, and check again."
     elif verdict.step == "raise-level":
-        yield f"Safe: all nodes have this release, and can get level {release.levels.highest}."
+        level = offered_level(verdict.members)
+        yield f"Safe: all nodes have this release, and can get level {level}."
         yield "Next: take a backup with `quorate backup`, then run `quorate member raise-level`."
         yield "There is no way back to the earlier release after that."
+        if release.levels.draft_of(level):
+            yield f"Level {level} is a draft: later releases may not open its data."
     else:
-        yield "Nothing is left to do: all nodes have this version and this level."
+        yield "Nothing is left to do: all nodes have this version and the latest level they offer."
         yield "Commits that differ in neither look alike: to install one, check with --node."
 
 

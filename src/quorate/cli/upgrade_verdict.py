@@ -1,5 +1,6 @@
 """Chooses the next step of an upgrade, and says whether it is safe now."""
 
+import math
 import re
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
@@ -11,7 +12,7 @@ from quorate.cli.survey import Survey
 from quorate.cli.upgrade_obstacles import MemberState, describe_trouble, member_states, obstacles
 from quorate.node.status import NodeStatus
 from quorate.runtime.ask import leader_among
-from quorate.wire.announcement import Levels
+from quorate.wire.announcement import Levels, describe_rules
 
 Step = Literal["restart", "raise-level", "done", "other-release"]
 
@@ -31,7 +32,7 @@ class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
         role: `leader`, `voter` or `learner`.
         client_address: where clients reach it.
         version: of its release; None if it has not answered.
-        latest_level: the latest level that it knows; None if it has not answered.
+        latest_level: the latest level that it offers; None if it has not answered.
         release: `earlier`, `this` or `later`, compared with this program; None without an answer.
         state: `ready`, or what is wrong with it.
     """
@@ -90,15 +91,16 @@ def judge(earlier: Survey, later: Survey, release: Release, node: int | None = N
     level = max((state.status.level for state in states if state.status), default=None)
     step: Step | None = None
     notes = []
-    if found := _wrong_release(level, members if node is None else [], release):
+    found = _other_draft(states, release)
+    if found := found or _wrong_release(level, members if node is None else [], release):
         step, node = "other-release", None
     elif (node := node or _next_node(members)) is not None:
         step, found = "restart", obstacles(earlier, later, node)
         notes = _notes_on_restart(members, node)
     else:
         if members and all(member.release == "this" for member in members):
-            step = "done" if level == release.levels.highest else "raise-level"
-        found = obstacles(earlier, later, None) or _unconfirmed(states, later, release)
+            step = "done" if level == offered_level(members) else "raise-level"
+        found = obstacles(earlier, later, None) or _unconfirmed(states, later, members)
     return Verdict(
         is_safe=not found,
         step=step,
@@ -108,6 +110,11 @@ def judge(earlier: Survey, later: Survey, release: Release, node: int | None = N
         level=level,
         members=members,
     )
+
+
+def offered_level(members: Sequence[MemberReport]) -> int:
+    """Returns the latest level that a member offers: a draft only with `--preview-level`."""
+    return max((member.latest_level or 1 for member in members), default=1)
 
 
 def _report(state: MemberState, leader: NodeStatus | None, release: Release) -> MemberReport:
@@ -125,9 +132,10 @@ def _report(state: MemberState, leader: NodeStatus | None, release: Release) -> 
 
 
 def _compare(status: NodeStatus, release: Release) -> str:
-    """The level counts first: many commits have one version."""
-    its = (status.latest_level, _numbers(status.version))
-    own = (release.levels.highest, _numbers(release.version))
+    """The level and its draft count first: many commits have one version."""
+    known = status.draft_level or status.latest_level
+    its = (known, status.draft or math.inf, _numbers(status.version))
+    own = (release.levels.highest, release.levels.draft or math.inf, _numbers(release.version))
     if its == own:
         return "this"
     return "earlier" if its < own else "later"
@@ -154,6 +162,21 @@ def _wrong_release(
     ]
 
 
+def _other_draft(states: Sequence[MemberState], release: Release) -> list[str]:
+    for status in (state.status for state in states if state.status):
+        level = status.level
+        draft = status.draft if level == status.draft_level else 0
+        own = release.levels.draft_of(level)
+        if draft != own and level <= release.levels.highest:
+            obstacle = (
+                f"this release knows {describe_rules(level, own)}, and cannot open the data of a "
+                f"cluster with {describe_rules(level, draft)}: move the keys to a new cluster with "
+                "`quorate export` of the cluster's release and `quorate import`"
+            )
+            return [obstacle]
+    return []
+
+
 def _next_node(members: Sequence[MemberReport]) -> int | None:
     """The leader comes last, so that the cluster changes its leader only once.
 
@@ -176,12 +199,20 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
     return []
 
 
-def _unconfirmed(states: Sequence[MemberState], seen: Survey, release: Release) -> list[str]:
-    """The level is raised only when the leader has heard that all know it, learners included."""
+def _unconfirmed(
+    states: Sequence[MemberState], seen: Survey, members: Sequence[MemberReport]
+) -> list[str]:
+    """The level is raised only when the leader has heard that all offer it, learners included."""
+    level = offered_level(members)
     found = []
-    for state in states:
+    for state, member in zip(states, members, strict=True):
         if state.trouble:
             found.append(describe_trouble(state, seen))
-        elif state.member.latest_level != release.levels.highest:
-            found.append(f"the leader has not heard yet which level node {state.member.id} knows")
+        elif member.latest_level != level:
+            found.append(
+                f"node {member.id} does not offer level {level}, which is a draft: start all "
+                "nodes with --preview-level, or all without it"
+            )
+        elif state.member.latest_level != level:
+            found.append(f"the leader has not heard yet which level node {member.id} knows")
     return found

@@ -1,5 +1,6 @@
-"""A cluster of the first release is upgraded node by node under load, and downgraded again."""
+"""A cluster of an earlier release is upgraded node by node under load, and downgraded again."""
 
+import json
 import subprocess
 
 import pytest
@@ -7,7 +8,7 @@ import redis
 from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.compatibility.released import LEVEL_2, NoHistoryError, released_program
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
-from tests.integration.eventually import eventually
+from tests.integration.eventually import HANG_S, eventually
 from tests.integration.machines import QUORATE, Machines
 
 from quorate.wire.announcement import LEVELS
@@ -60,7 +61,7 @@ def _upgrade(cluster, level):
         for machine in members:
             upgrade.run(machine, QUORATE)
         assert cluster.leader(members).status().level == level
-        latest = LEVELS.highest
+        latest = LEVELS.offered
         assert f"the cluster has level {latest}" in cluster.member("raise-level")
         upgrade.wait_for_appends(300)
         eventually(
@@ -76,6 +77,56 @@ def _upgrade(cluster, level):
         assert client.incrby("count", 1) == servers.index(server) + 1
         assert client.copy("count", f"count {server}")
     eventually(lambda: not client.exists("expires"), "the key has expired")
+
+
+@pytest.mark.long
+def test_cluster_of_level_6_gets_the_draft(tmp_path, release_of_level_6):
+    with Machines(tmp_path / "machines", release_of_level_6, PATIENT_FOLLOWERS) as cluster:
+        one, two, three = members = cluster.found(3, options=[SHORT_LOG])
+        with RollingChange(cluster, "up") as upgrade:
+            assert _next_step(cluster) == "restart"
+            upgrade.run(one, QUORATE)
+            upgrade.lead(one)  # a new node leads old nodes
+            upgrade.run(two, QUORATE)
+            upgrade.run(one, release_of_level_6)  # and goes back
+            upgrade.run(one, QUORATE, "--preview-level")
+            upgrade.run(three, QUORATE, "--preview-level")
+            assert "--preview-level" in cluster.member_fails("raise-level")
+            upgrade.run(two, QUORATE, "--preview-level")
+            assert _next_step(cluster) == "raise-level"
+            assert cluster.member("raise-level") == f"the cluster has level {LEVELS.highest}"
+            upgrade.wait_for_appends(300)
+
+            upgrade.run(one, QUORATE)  # the option is not needed any more
+            upgrade.lead(one)
+            upgrade.join(four := cluster.new(4), QUORATE)
+            assert _next_step(cluster) == "done"
+        upgrade.check([*members, four])
+        assert {status.level for status in cluster.statuses(cluster.running)} == {LEVELS.highest}
+
+
+@pytest.mark.long
+def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_of_level_6):
+    def install(machine):
+        machine.program = release_of_level_6 if machine.node == 3 else QUORATE
+
+    with Machines(tmp_path / "machines", QUORATE, PATIENT_FOLLOWERS) as cluster:
+        *_, three = members = cluster.found(3, prepare=install)
+        three.stop()
+        three.program = QUORATE
+        three.start()
+        cluster.wait_until_serving(members)
+        assert _next_step(cluster) == "done"
+        assert cluster.member("raise-level").startswith("the cluster already has the latest")
+        assert "raise-level" not in cluster.quorate("status", f"--servers={three.client}").stdout
+        assert {status.level for status in cluster.statuses(members)} == {6}
+
+
+def _next_step(cluster):
+    options = ("--check", "--json", f"--wait={HANG_S / 2}", f"--servers={cluster.servers[0]}")
+    ended = cluster.quorate("upgrade", *options)
+    assert ended.returncode == 0, ended
+    return json.loads(ended.stdout)["step"]
 
 
 @pytest.mark.long

@@ -48,7 +48,7 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of_release):
         early_backup = operator.back_up()
         assert [status.level for status in cluster.statuses(members)] == [1, 1, 1]
         raised = operator.raise_level()
-        assert f"the cluster has level {LEVELS.highest}\n" in raised
+        assert f"the cluster has level {LEVELS.offered}\n" in raised
         assert "Nothing is left to do" in raised
         let_all_write()
     load.check(members)
@@ -77,7 +77,7 @@ def check_restored_cluster(machines, backup, data, old_session):
     assert machines.members(machines.all) == {1: True, 2: True, 3: True}
     for machine in machines.all:
         status = machines.wait_until_following(machine)
-        assert (status.cluster_id, status.level) == ("restored", LEVELS.highest)
+        assert (status.cluster_id, status.level) == ("restored", LEVELS.offered)
         assert data_of(machine) == data
         with redis.Redis(port=machine.port) as client:
             assert "SESSIONEXPIRED" in call(client, *old_session.calls[0]["call"])
