@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from benchmarks.cluster_watch import Stall, read_stalls
 from benchmarks.systems.system import System
 
 from quorate.node.status import NodeStatus
@@ -83,6 +84,11 @@ class Quorate(System):
     async def statuses(self) -> list[NodeStatus]:
         """Returns the statuses of all nodes that answer."""
         return [status for status in await self._cluster.statuses() if status is not None]
+
+    def stalls(self) -> list[Stall]:
+        """Returns those of all nodes, if their program is `watched_server`."""
+        nodes = (member.id for member in self._cluster.members)
+        return [stall for node in nodes for stall in read_stalls(self._cluster, node)]
 
     def stop(self) -> None:
         self._cluster.stop()
