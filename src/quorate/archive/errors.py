@@ -17,10 +17,13 @@ class NoSuchMomentError(ArchiveError):
 
 
 class LaterReleaseError(ArchiveError):
-    """A later release has written an object."""
+    """A later release has written an object, or one with another draft of its level."""
 
     def __init__(self, location: str) -> None:
-        super().__init__(f"a later release of Quorate has written {location}: use that release")
+        super().__init__(
+            f"a later release of Quorate has written {location}, or one with another draft of its "
+            "level: use that release"
+        )
 
 
 @contextlib.contextmanager

@@ -18,7 +18,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replica import Replica
-from quorate.replica.replicated_state import decode_level
+from quorate.replica.replicated_state import check_level, decode_level
 from quorate.wire.announcement import Levels, describe_rules
 
 
@@ -44,6 +44,9 @@ class ClusterLevel:
         levels: see above.
         dates: the clocks of the members.
         is_latest: whether the latest of `levels` is in force, so that nothing changes any more.
+
+    Raises:
+        UnknownLevelError: the log sets another draft of a level that this node knows.
     """
 
     def __init__(
@@ -66,6 +69,10 @@ class ClusterLevel:
         self._last_change = (0, 1)  # index and level of the last entry that sets the level
         self._last_seen = replica.raft.last_index
         self._note_changes(log)
+        # Not only when the entry is applied: the other nodes refuse this one, so it may never be.
+        for change in (decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL):
+            if change.level <= levels.highest:
+                check_level(change.level, change.draft, latest=levels.highest)
 
     @property
     def present(self) -> int:
