@@ -3,6 +3,7 @@
 import asyncio
 import random
 import socket
+import tempfile
 
 from quorate.node.limits import NodeLimits
 from quorate.node.node import Node
@@ -18,6 +19,7 @@ from quorate.runtime.driver import Driver
 from quorate.runtime.log_writer import LogWriter
 from quorate.runtime.peer_links import PeerLinks
 from quorate.runtime.snapshot_worker import SnapshotWorker
+from quorate.runtime.spool import SpoolSpace
 from quorate.wire.peer_hello import Hello
 
 QUICK = Settings(election_timeout_us=100_000, heartbeat_interval_us=20_000)
@@ -160,8 +162,9 @@ class LoopServer:
         if self._peer_port is not None:
             listening = socket.create_server(("127.0.0.1", self._peer_port))
         self._links.start(self._driver)
+        self.spools = SpoolSpace(tempfile.gettempdir(), self._settings.limits, self._fail)
         self._server = await loop.create_server(
-            lambda: ClientProtocol(self._driver.clients), "127.0.0.1", 0
+            lambda: ClientProtocol(self._driver.clients, self.spools), "127.0.0.1", 0
         )
         self.port = self._server.sockets[0].getsockname()[1]
         if self._peer_port is not None:
@@ -178,6 +181,7 @@ class LoopServer:
             self._peer_server.close()
         await self._links.close()
         self._log.close()
+        self.spools.close()
         self._snapshots.close()
 
     async def lead(self, *voters):

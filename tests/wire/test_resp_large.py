@@ -110,3 +110,17 @@ def test_errors_end_the_connection(data, error):
     assert requests[0] == [b"PING"]
     assert found == error
     assert parse(one_by_one(PING + data))[1] == error
+
+
+def test_requests_are_counted_from_any_byte_on():
+    commands = [[b"PING"], LARGE_REQUESTS[2], [b"SET", b"k", b"v" * 150], REFUSED[2][0], [b"PING"]]
+    data = b"PING\r\n" + b"".join(encode_command(*words) for words in commands)
+    for position in range(len(data)):
+        parser = RequestParser(SMALL)
+        parser.large_limits = LARGE
+        count = len(parser.receive(data[:position])) + parser.stop_keeping()
+        for begin in range(position, len(data), 7):
+            count += len(parser.receive(data[begin : begin + 7]))
+            assert parser.kept_bytes < 10
+        assert count == 1 + len(commands)
+        assert not parser.is_inside_request

@@ -18,9 +18,10 @@ from quorate.kv.keyspace import databases_at
 from quorate.kv.requests import Request, encode_request
 from quorate.node.commands import Arguments, Parser, find_command, parse_number, session_owner
 from quorate.node.connection_state import ConnectionState
+from quorate.node.encoded_calls import length_of_reply
+from quorate.node.request_sizes import longest_word
 from quorate.node.requests import Call, Write
 from quorate.node.script_pace import ScriptPace
-from quorate.node.transactions import length_of_reply
 from quorate.wire.resp_reply import encode_error
 
 MAX_BATCH_COMMANDS = 1024
@@ -66,7 +67,7 @@ def parse_batch(
             command = find_batched(call, parser.level)
             if not state.is_trusted:
                 check(command, call)
-            request = parser.parse(command, call, state, max(map(len, call)))
+            request = parser.parse(command, call, state, longest_word(call))
         except CommandError as error:
             errors[len(commands)] = encode_error(error.code, error.text)
             commands.append(b"")

@@ -125,6 +125,15 @@ class ClientMemory:
             self._preferred_progress_at = now  # nothing is read from it before it reads its replies
         known.size = size
 
+    def note_progress(self, connection: int, now: int) -> None:
+        """Notes that a client with unread replies is not stalled: it is still sending."""
+        known = self._unsent.get(connection)
+        if known is not None:
+            known.since = now
+            self._unsent.move_to_end(connection)
+        if connection == self._preferred:
+            self._preferred_progress_at = now
+
     # ------------------------------------------------------------------ requests
 
     @property

@@ -6,6 +6,10 @@ clients match on it. Commands about the connection itself (HELLO, CLIENT, ...) a
 `local_commands`.
 """
 
+from collections.abc import Iterator
+
+import msgspec
+
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv import catalogue
 from quorate.kv.collection import COLLECTIONS_LEVEL
@@ -19,14 +23,30 @@ from quorate.kv.scripts import cost_keys
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
+from quorate.kv.work import WORK_LEVEL
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connection_state import ConnectionState
+from quorate.node.encoded_calls import (
+    MOVING_WRITES,
+    READING_WRITES,
+    EncodedCalls,
+    encode_long_write,
+    length_of_reply,
+)
 from quorate.node.limits import NodeLimits
 from quorate.node.memory_limit import parse_max_memory
 from quorate.node.missing_commands import BLOCKING_COMMANDS
+from quorate.node.request_sizes import PART_WORDS, longest_word, pending_bytes
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
-from quorate.node.transactions import MOVING_WRITES, READING_WRITES, length_of_reply
-from quorate.wire.resp_limits import RefusedRequest
+from quorate.node.transactions import MANY_READ_WORDS
+from quorate.slices import in_parts, pause_point
+from quorate.wire.resp_limits import (
+    ARGUMENT_BYTES,
+    FRAMING_BYTES,
+    UNFRAMED_ARGUMENTS,
+    LargeRequestLimits,
+    RefusedRequest,
+)
 
 Arguments = list[bytes]
 
@@ -209,6 +229,9 @@ INTERNAL_READS = {
 
 _PASSED_ON = {"quorate.level", "quorate.member", "quorate.status"}
 _MAX_NUMBER = 2**63 - 1
+_ENDS_EARLY = "QUORATE.EXEC ends in the middle of a command"
+_PART_CALLS = 512
+"""So many calls of `QUORATE.EXEC` are checked and encoded in a few milliseconds."""
 
 
 def commands_at(level: int) -> dict[bytes, Command]:
@@ -243,7 +266,7 @@ def find_command(words: Arguments, level: int) -> Command:
             )
         raise CommandError(
             f"unknown command '{printable(words[0])}', "
-            f"with args beginning with: {_beginning(words[1:])}"
+            f"with args beginning with: {_beginning(words[1:129])}"
         )
     words[0] = name
     return command
@@ -266,6 +289,7 @@ class Parser:
 
     Attributes:
         level: of the cluster; read-only.
+        large_limits: what clients may send beyond the limits of level 1; read-only.
     """
 
     def __init__(self, limits: NodeLimits) -> None:
@@ -281,7 +305,18 @@ class Parser:
         )
         self._shortest_limit = min(limits.max_key_bytes, self._max_value_bytes)
         self._max_reply_bytes = limits.max_reply_bytes
-        if level > 1:  # what one command has written, another one can read
+        self.large_limits: LargeRequestLimits | None = None
+        if level > 1:
+            self.large_limits = msgspec.structs.replace(
+                limits.large_request,
+                max_argument_bytes=max(limits.max_key_bytes, limits.max_large_value_bytes),
+                max_arguments=(
+                    limits.max_arguments
+                    if level >= WORK_LEVEL
+                    else limits.large_request.max_arguments
+                ),
+            )
+            # What one command has written, another one can read.
             most = limits.large_request.max_request_bytes
             self._max_reply_bytes = max(limits.max_reply_bytes, most)
 
@@ -309,14 +344,14 @@ class Parser:
             if not is_plain or size > self._shortest_limit:
                 self._check(command, words, size)
             if command.is_write:
-                encoded = encode_write(command, words, database, state.user)
+                encoded = _encode_write(command, words, database, state.user)
                 if command.is_scripting:
                     return Write(encoded, None, cost_keys([(database, words)]))
                 if is_plain and command.value_option != ALWAYS and not command.may_take_long:
                     return Write(encoded)
                 return Write(encoded, _length_of_returned(command, words, database))
             query = Query(command, words, database, self._max_reply_bytes, state.user)
-            return Read(query, may_take_long=command.may_take_long)
+            return Read(query, may_take_long=command.may_take_long or len(words) > MANY_READ_WORDS)
         return self._parse_other(command, words, state, size)
 
     def _parse_other(
@@ -339,15 +374,9 @@ class Parser:
             case "quorate.read" | "quorate.type" | "quorate.watch":
                 self._check_sizes(command, words)
                 database = state.chosen_database(databases_at(self.level))
-                return Read(
-                    Query(
-                        INTERNAL_READS[command.name],
-                        words,
-                        database,
-                        self._max_reply_bytes,
-                        state.user,
-                    )
-                )
+                internal = INTERNAL_READS[command.name]
+                query = Query(internal, words, database, self._max_reply_bytes, state.user)
+                return Read(query, may_take_long=len(words) > MANY_READ_WORDS)
             case _:
                 return None
 
@@ -374,13 +403,31 @@ class Parser:
                 raise CommandError("DB index is out of range")
         elif queue.selected is None:
             state.chosen_database(databases_at(self.level))
+        self._check_length(state.transactions.length + 1)
+        self._check_memory(size)
+        self._check_sizes(command, words)
+        if self.level >= WORK_LEVEL:
+            added = size - state.transactions.size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(words)
+            watched = state.transactions.size - queue.size
+            self._check_encoded(watched + queue.calls.encoded_bytes + added)
+
+    def _check_length(self, commands: int) -> None:
         most = self._limits.transaction_commands
-        if state.transactions.length >= most:
+        if commands > most and self.level < WORK_LEVEL:
             raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
+
+    def _check_memory(self, size: int) -> None:
+        """Checks the memory that a transaction takes while it is executed."""
+        if self.level < WORK_LEVEL:
+            self._check_encoded(size)
+        elif size > self._limits.transaction_bytes:
+            limit = self._limits.transaction_bytes
+            raise CommandError(f"transaction exceeds maximum allowed memory ({limit} bytes)")
+
+    def _check_encoded(self, size: int) -> None:
         limit = self._limits.large_request.max_request_bytes
         if size > limit:
             raise CommandError(f"transaction exceeds maximum allowed size ({limit} bytes)")
-        self._check_sizes(command, words)
 
     def _check_local(self, command: Command, words: Arguments, earlier: int) -> None:
         """Checks a command that this node executes alone, after `earlier` such commands."""
@@ -409,9 +456,11 @@ class Parser:
     def _transaction(self, words: Arguments, state: ConnectionState) -> Write:
         """Returns the write of a `QUORATE.EXEC`."""
         database = state.chosen_database(databases_at(self.level))
-        transaction = self.transaction(words, database, state.user)
-        calls = transaction.calls
-        return Write(encode_request(transaction), length_of_reply(calls), cost_keys(calls))
+        watched, begin = _watched_in(words, database)
+        calls = EncodedCalls()
+        for call in self._calls_in(words, begin, database):
+            calls.add(database, call)
+        return calls.write(state.user, watched)
 
     def transaction(self, words: Arguments, database: int | None, user: str) -> Transaction:
         """Parses `QUORATE.EXEC`.
@@ -422,25 +471,28 @@ class Parser:
             database: of the connection; None if it does not matter.
             user: the id of the sender.
         """
-        rest = iter(words[1:])
-        watched: list[Watched] = []
-        calls: list[tuple[int, Arguments]] = []
-        try:
-            for _ in range(parse_number(next(rest), "watched", least=0)):
-                index = parse_number(next(rest), "index", least=0)
-                existed = parse_number(next(rest), "existed", least=0) > 0
-                watched.append(Watched(database or 0, next(rest), index, existed))
-            for length in rest:
-                count = parse_number(length, "the number of words", least=1)
-                calls.append((database or 0, [next(rest) for _ in range(min(count, len(words)))]))
-        except StopIteration:
-            raise CommandError("QUORATE.EXEC ends in the middle of a command") from None
-        most = self._limits.transaction_commands
-        if len(calls) > most:
-            raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
-        for _, call in calls:
-            self._check_sizes(self._transacted(call, database), call)
+        watched, begin = _watched_in(words, database or 0)
+        calls = [(database or 0, call) for call in self._calls_in(words, begin, database)]
         return Transaction(user, watched, calls)
+
+    def _calls_in(self, words: Arguments, begin: int, database: int | None) -> Iterator[Arguments]:
+        """Yields the checked calls of `QUORATE.EXEC`, from this position on."""
+        count = size = 0
+        while begin < len(words):
+            end = begin + 1 + parse_number(words[begin], "the number of words", least=1)
+            if end > len(words):
+                raise CommandError(_ENDS_EARLY)
+            call = words[begin + 1 : end]
+            count += 1
+            self._check_length(count)
+            if self.level >= WORK_LEVEL:
+                size += pending_bytes(call)
+                self._check_memory(size)
+            self._check_sizes(self._transacted(call, database), call)
+            yield call
+            if count % _PART_CALLS == 0 or begin // PART_WORDS != end // PART_WORDS:
+                pause_point()
+            begin = end
 
     def _check(self, command: Command, words: Arguments, size: int) -> None:
         """Checks the options of a command on the data, and the sizes of its arguments."""
@@ -452,20 +504,29 @@ class Parser:
             self._check_sizes(command, words)
 
     def _check_sizes(self, command: Command, words: Arguments) -> None:
-        if max(map(len, words)) <= self._shortest_limit:
+        longest = longest_word(words)
+        if longest <= self._shortest_limit:
             return
         limits = self._limits
+        if command.syntax.keys[1] < 0 and longest <= self._max_value_bytes:
+            # All keys stand in a row, and there may be very many.
+            if longest_word(command.syntax.keys_of(words)) > limits.max_key_bytes:
+                raise self._long_key
+            return
         keys = {id(key) for key, _ in command.used_keys(words)}
-        for word in words:
+        for word in _long_words(words, self._shortest_limit):
             if id(word) in keys:
                 if len(word) > limits.max_key_bytes:
-                    raise CommandError(
-                        f"key exceeds maximum allowed size ({limits.max_key_bytes} bytes)"
-                    )
+                    raise self._long_key
             elif len(word) > self._max_value_bytes:
                 raise CommandError(
                     f"string exceeds maximum allowed size ({self._max_value_bytes} bytes)"
                 )
+
+    @property
+    def _long_key(self) -> CommandError:
+        limit = self._limits.max_key_bytes
+        return CommandError(f"key exceeds maximum allowed size ({limit} bytes)")
 
     def _once(self, words: Arguments, state: ConnectionState, size: int) -> Call:
         database = state.chosen_database(databases_at(self.level))
@@ -480,7 +541,7 @@ class Parser:
             encoded, returned, scripts = whole.command, whole.returned, whole.scripts
         elif command.is_write:
             self._check(command, write, size)
-            encoded = encode_write(command, write, database, state.user)
+            encoded = _encode_write(command, write, database, state.user)
             returned = _length_of_returned(command, write, database)
             scripts = cost_keys([(database, write)]) if command.is_scripting else ()
         else:
@@ -515,6 +576,32 @@ def session_owner(state: ConnectionState, token: bytes | None = None) -> int:
     if token is None:
         return -user
     return -(parse_number(token, "token", least=1, most=MAX_TOKEN) << 32 | user)
+
+
+def _encode_write(command: Command, words: Arguments, database: int, user: str) -> bytes:
+    if len(words) > UNFRAMED_ARGUMENTS:  # no session knows such a write by an earlier encoding
+        return encode_long_write(database, user, words)
+    return encode_write(command, words, database, user)
+
+
+def _long_words(words: Arguments, limit: int) -> Iterator[bytes]:
+    for part in in_parts(words, PART_WORDS):
+        yield from [word for word in part if len(word) > limit]
+
+
+def _watched_in(words: Arguments, database: int) -> tuple[list[Watched], int]:
+    """Returns the watched keys of `QUORATE.EXEC`, and the position of its first call."""
+    end = 2 + 3 * parse_number(words[1], "watched", least=0)
+    if end > len(words):
+        raise CommandError(_ENDS_EARLY)
+    watched: list[Watched] = []
+    for position in range(2, end, 3):
+        index = parse_number(words[position], "index", least=0)
+        existed = parse_number(words[position + 1], "existed", least=0) > 0
+        watched.append(Watched(database, words[position + 2], index, existed))
+        if len(watched) % _PART_CALLS == 0:
+            pause_point()
+    return watched, end
 
 
 def _length_of_returned(command: Command, words: Arguments, database: int) -> Query | None:

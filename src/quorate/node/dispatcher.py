@@ -25,9 +25,10 @@ from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
 from quorate.node.local_commands import LocalCommands
 from quorate.node.logins import MAX_LOGIN_BYTES
+from quorate.node.long_requests import LongRequest
 from quorate.node.pending_requests import PendingRequests
 from quorate.node.ready import GatewayReady
-from quorate.node.request_sizes import pending_bytes
+from quorate.node.request_sizes import MANY_WORDS, pending_bytes
 from quorate.node.requests import Request, Write
 from quorate.node.retry_notice import RetryNotice
 from quorate.node.transactions import QUEUED, Queue
@@ -75,6 +76,7 @@ class Dispatcher:
         self._memory = memory
         self._connections = connections
         self._local_calls: dict[int, LocalCalls] = {}  # by connection
+        self._long_requests: dict[int, LongRequest] = {}  # by connection
         self._sleep_us = 0
         self._audit: list[str] = []
 
@@ -96,6 +98,8 @@ class Dispatcher:
         """Drops what a disconnected client has begun on this node, and notes a lost reply."""
         self._backups.forget(connection)
         self._local_calls.pop(connection.id, None)
+        if connection.id in self._long_requests:
+            self._long_requests.pop(connection.id).cancel()
         self._monitors.remove(connection.id)
         if connection.running[Write] and not connection.state.muted_requests:
             self._commands.statistics.disconnects_during_write += 1
@@ -107,7 +111,11 @@ class Dispatcher:
         while connection.unread and not connection.is_full:
             words = connection.unread.popleft()
             try:
-                self._read_request(connection, words, now)
+                if len(words) <= MANY_WORDS:
+                    self._read_request(connection, words, now)
+                elif not self._read_long_request(connection, words, now):
+                    connection.unread.appendleft(words)
+                    break
             except CommandError as error:
                 name = words[0] if words[0] in COMMANDS else b""
                 connection.answer(encode_error(error.code, error.text), name)
@@ -120,7 +128,9 @@ class Dispatcher:
                     self._guard.count_refusal(connection, now)  # such as `RESET` without end
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
-        kept_bytes = connection.parser.kept_bytes + connection.state.transactions.size
+        kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
+        if connection.id in self._long_requests:
+            kept_bytes += self._long_requests[connection.id].kept_bytes
         if kept_bytes or connection.is_incomplete:
             connection.is_incomplete = kept_bytes > 0
             self._memory.set_incomplete(connection.id, kept_bytes, now)
@@ -131,6 +141,23 @@ class Dispatcher:
         if final_reply is not None and not connection.unread and not connection.closing:
             connection.answer(final_reply)
             connection.closing = True
+
+    def _read_long_request(self, connection: Connection, words: list[bytes], now: int) -> bool:
+        """Does the next part of `_read_request`; returns whether that was the last."""
+        request = self._long_requests.get(connection.id)
+        if request is None:
+            job = partial(self._read_request, connection, words, now)
+            request = self._long_requests[connection.id] = LongRequest(job, len(words))
+        try:
+            if not request.advance():
+                return False
+        except CommandError:
+            del self._long_requests[connection.id]
+            raise
+        del self._long_requests[connection.id]
+        if request.begin is not None:
+            request.begin(now=now)
+        return True
 
     def _read_request(self, connection: Connection, arguments: list[bytes], now: int) -> None:
         """Handles a request, unless the guard holds its connection."""
@@ -187,7 +214,11 @@ class Dispatcher:
         size: int,
         now: int,
     ) -> None:
-        """Begins a request that needs other servers."""
+        """Begins a request that needs other servers; a long one after its job."""
+        if self._long_requests and connection.id in self._long_requests:
+            begin = partial(self._add, connection, command, arguments, request, size=size)
+            self._long_requests[connection.id].begin = begin
+            return
         if now < self.retry_notice.until and isinstance(request, Write):
             self._audit += self.retry_notice.write_arrived(connection.addresses[0])
         if request.returned is not None:

@@ -7,8 +7,6 @@ memory that clients take up within its limits.
 from collections import OrderedDict, deque
 from itertools import count
 
-import msgspec
-
 from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply, Reply
 from quorate.node.admin_setter import AdminSetter
@@ -35,7 +33,7 @@ from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
 from quorate.slices import Slicer, SliceTimer
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_limits import LargeRequestLimits
+from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_error
 
 _TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
@@ -135,18 +133,10 @@ class Gateway:
             else:
                 self._dispatcher.killed.append(stranger)
         self._login_watch.add(connection)
-        connection.parser.large_limits = self._large_limits
+        connection.parser.large_limits = self._parser.large_limits
         self._connections[connection.id] = connection
         self._active[connection.id] = connection
         return connection.id
-
-    @property
-    def _large_limits(self) -> LargeRequestLimits | None:
-        """What clients may send beyond the limits of level 1."""
-        if self._parser.level == 1:
-            return None
-        longest = max(self._limits.max_key_bytes, self._limits.max_large_value_bytes)
-        return msgspec.structs.replace(self._limits.large_request, max_argument_bytes=longest)
 
     @property
     def level(self) -> int:
@@ -159,7 +149,7 @@ class Gateway:
             self._parser.set_level(level)
             self._pending.is_patient = level > 1
             for connection in self._connections.values():
-                connection.parser.large_limits = self._large_limits
+                connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
 
     def close_connection(self, connection_id: int, now: int) -> None:
@@ -195,6 +185,23 @@ class Gateway:
             connection.is_writable = not size
             if connection.is_writable:
                 self._active[connection_id] = connection
+
+    def client_progressed(self, connection_id: int, now: int) -> None:
+        """Reports that a client with unread replies is still sending, so that it is not evicted."""
+        self._memory.note_progress(connection_id, now)
+
+    def take_parser(self, connection_id: int) -> RequestParser | None:
+        """Does as `finish_connection`, and leaves the client's further bytes to the caller.
+
+        Returns:
+            The parser that has got the earlier ones; None if the connection has ended.
+        """
+        connection = self._connections.get(connection_id)
+        if connection is None:
+            return None
+        self.finish_connection(connection_id)
+        parser, connection.parser = connection.parser, RequestParser(self._limits.request)
+        return parser
 
     def restarted(self, now: int) -> None:
         """Notes that the node has run before, so that clients may send their writes again."""
@@ -254,7 +261,7 @@ class Gateway:
         self._dispatcher.read_requests(connection, now)
         if not requests and not connection.hold and self.is_stranger(connection_id):
             self._guard.count_refusal(connection, now)  # such as empty lines without end
-        if connection.has_output or connection.closing:
+        if connection.unread or connection.has_output or connection.closing:
             self._active[connection_id] = connection
         return self._is_congested(connection)
 

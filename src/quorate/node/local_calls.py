@@ -6,13 +6,15 @@ The node executes the command afterwards, and puts its reply in place of the `PO
 """
 
 from collections.abc import Callable
+from itertools import islice
 
 from quorate.kv.errors import CommandError
 from quorate.node.connection import Slot
 from quorate.node.encoded_replies import split_replies
 from quorate.node.results import UNKNOWN
 from quorate.node.transactions import Queue
-from quorate.wire.resp_reply import encode_array, encode_error
+from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
+from quorate.wire.resp_reply import encode_error
 
 
 class LocalCalls:
@@ -26,7 +28,7 @@ class LocalCalls:
     def __init__(self, slot: Slot, queue: Queue) -> None:
         self.slot = slot
         self._calls = queue.local_calls
-        self._length = len(queue.calls)
+        self._length = queue.calls.count
         state = slot.connection.state
         self._database_before = state.database
         self._database_after = queue.database_or(state.database)
@@ -48,22 +50,38 @@ class LocalCalls:
         if reply.startswith((b"*-1", b"_")):  # a watched key has changed
             connection.state.database = self._database_before
             return
-        first = reply.index(b"\n") + 1
-        replies = list(split_replies(reply, first)) if reply.startswith(b"*") else []
-        if len(replies) != self._length:  # the leader's reply makes no sense
+        if not reply.startswith(b"*%d\r\n" % self._length):  # the leader's reply makes no sense
             self.slot.reply = UNKNOWN
             return
-        size = 0
+        parts: list[bytes] = []
+        copied, end, passed, size = 0, reply.index(b"\n") + 1, 0, 0
         for position, database, words in self._calls:
+            begin = _skip_replies(reply, end, position - passed)
+            end, passed = _skip_replies(reply, begin, 1), position + 1
             connection.state.database = database
             if size >= max_reply_bytes:
                 text = f"reply exceeds maximum allowed size ({max_reply_bytes} bytes)"
-                replies[position] = encode_error("ERR", text)
-                continue
-            try:
-                replies[position] = execute(words)
-            except CommandError as error:
-                replies[position] = encode_error(error.code, error.text)
-            size += len(replies[position])
+                local = encode_error("ERR", text)
+            else:
+                try:
+                    local = execute(words)
+                except CommandError as error:
+                    local = encode_error(error.code, error.text)
+            size += len(local)
+            parts += [reply[copied:begin], local]
+            copied = end
         connection.state.database = self._database_after
-        self.slot.reply = encode_array(replies)
+        self.slot.reply = b"".join([*parts, reply[copied:]])
+
+
+def _skip_replies(data: bytes, position: int, count: int) -> int:
+    """Returns where a number of encoded replies end."""
+    while count:
+        step = min(count, SMALL_REPLIES)
+        run = match_small_replies(data, position) if step == SMALL_REPLIES else None
+        if run is None:
+            position += sum(map(len, islice(split_replies(data, position), step)))
+        else:
+            position = run.end()
+        count -= step
+    return position

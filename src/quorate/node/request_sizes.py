@@ -2,22 +2,38 @@
 
 from typing import Final
 
+from quorate.slices import in_parts
+from quorate.wire.resp_limits import ARGUMENT_BYTES
+
 REQUEST_BYTES: Final = 430
 """Measured memory of a request until it is answered, without its arguments.
 
 It covers the place in the order of replies, the deadline and the submission.
 """
 
-ARGUMENT_BYTES: Final = 56
-"""Measured memory of an argument, without its own bytes."""
-
 ANSWER_BYTES = 150
 """Measured memory of a reply that waits for earlier replies, without its own bytes."""
+
+MANY_WORDS: Final = 4_096
+"""A request with more words is checked over several turns; see `long_requests`."""
+PART_WORDS: Final = 65_536
+"""Built-in functions go through so many words in a few milliseconds."""
 
 
 def pending_bytes(arguments: list[bytes]) -> int:
     """Estimates how many bytes a request takes up until it is answered."""
     size = REQUEST_BYTES + ARGUMENT_BYTES * len(arguments)
+    if len(arguments) > MANY_WORDS:
+        for part in in_parts(arguments, PART_WORDS):
+            size += sum(map(len, part))
+        return size
     for argument in arguments:
         size += len(argument)
     return size
+
+
+def longest_word(words: list[bytes]) -> int:
+    """Returns its length; 0 if there is none."""
+    if len(words) <= PART_WORDS:
+        return max(map(len, words), default=0)
+    return max(max(map(len, part)) for part in in_parts(words, PART_WORDS))

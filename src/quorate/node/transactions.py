@@ -9,16 +9,15 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 
 from collections.abc import Sequence
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
-from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.replies import OK, ErrorReply, Reply
-from quorate.kv.requests import Transaction, Watched, encode_request
-from quorate.kv.scripts import cost_keys
+from quorate.kv.requests import Watched
 from quorate.kv.transactions import TRANSACTED
+from quorate.node.encoded_calls import EncodedCalls
 from quorate.node.requests import Read, Write
+from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string
 
 QUEUED = encode_simple_string("QUEUED")
@@ -27,9 +26,8 @@ _WATCHED_BYTES = 300
 _NOT_SUPPORTED = "transactions are not supported"
 _ABORTED = "Transaction discarded because of previous errors"
 
-MOVING_WRITES = frozenset({"lmove", "rpoplpush"})
-READING_WRITES = frozenset({"georadius", "georadiusbymember", "sort"})
-"""Both answer with members of their first key. Unlike pops, they can do so again and again."""
+MANY_READ_WORDS = 1_000
+"""A read with more words may take long."""
 
 _NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WATCH"})
 """Commands that are executed even between `MULTI` and `EXEC`."""
@@ -40,8 +38,9 @@ class Queue:
 
     Attributes:
         is_supported: whether the cluster has transactions.
-        calls: the database and the words of each.
-        size: of the commands in memory.
+        calls: the commands.
+        size: memory of the commands while they are executed.
+        local_bytes: the part of `size` that belongs to `local_calls`.
         failure: why `EXEC` will refuse the transaction; empty if it will not.
         local_calls: position, database and words of the commands that this node executes alone.
         selected: the database of the last `SELECT`; None if there was no change of database.
@@ -49,8 +48,9 @@ class Queue:
 
     def __init__(self, *, is_supported: bool, failure: str = "") -> None:
         self.is_supported = is_supported
-        self.calls: list[tuple[int, list[bytes]]] = []
+        self.calls = EncodedCalls()
         self.size = 0
+        self.local_bytes = 0
         self.failure = failure
         self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
         self.selected: int | None = None
@@ -65,12 +65,8 @@ class Queue:
         return database if self.selected is None else self.selected
 
     def lengths_in_other_databases(self) -> list[Query]:
-        """Returns `length_of_reply` for each database but that of the first command."""
-        others: dict[int, list[tuple[int, list[bytes]]]] = {}
-        for call in self.calls:
-            if call[0] != self.calls[0][0]:
-                others.setdefault(call[0], []).append(call)
-        return [query for query in map(length_of_reply, others.values()) if query is not None]
+        """Returns queries for the length of the reply in each database but the first."""
+        return self.calls.lengths_in_other_databases()
 
     def takes(self, words: list[bytes]) -> bool:
         """Whether a command belongs to the transaction.
@@ -92,7 +88,7 @@ class TransactionState:
     Attributes:
         queue: the open transaction, if any.
         watched: by database and key.
-        size: memory of all this.
+        size: memory of all this while it is executed.
         has_lost_watch: whether a `WATCH` had no answer, so that `EXEC` must not execute anything.
     """
 
@@ -105,7 +101,15 @@ class TransactionState:
     @property
     def length(self) -> int:
         """How many commands the open transaction has."""
-        return 0 if self.queue is None else len(self.queue.calls)
+        return 0 if self.queue is None else self.queue.calls.count
+
+    @property
+    def kept_bytes(self) -> int:
+        """How much memory all this takes until `EXEC`."""
+        queue = self.queue
+        if queue is None:
+            return self.size
+        return self.size - queue.size + queue.local_bytes + queue.calls.kept_bytes
 
     # ------------------------------------------------------------------ requests
 
@@ -117,13 +121,17 @@ class TransactionState:
             if isinstance(found, ErrorReply):
                 return found
             self.has_lost_watch = had_lost_watch
-            for key, (index, exists) in zip(words[1:], found, strict=True):
+            for position, (index, exists) in enumerate(found, 1):
+                if position % PART_ITEMS == 0:
+                    pause_point()
+                key = words[position]
                 if (database, key) not in self.watched:
                     self.watched[database, key] = Watched(database, key, index, exists)
                     self.size += _WATCHED_BYTES + len(key)
             return OK
 
-        return Read(Query(INTERNAL.commands[b"WATCH"], words, database, user=user), note)
+        query = Query(INTERNAL.commands[b"WATCH"], words, database, user=user)
+        return Read(query, note, may_take_long=len(words) > MANY_READ_WORDS)
 
     def add(self, database: int | None, words: list[bytes], size: int) -> None:
         """Adds a command that was checked to the open transaction.
@@ -137,11 +145,12 @@ class TransactionState:
         assert queue is not None
         database = queue.database_or(database)
         if words[0] not in TRANSACTED:
-            queue.local_calls.append((len(queue.calls), database, words))
+            queue.local_calls.append((queue.calls.count, database, words))
+            queue.local_bytes += size
             words = [b"PING"]
         elif words[0] == b"SELECT" and int(words[1]) != database:
             database = queue.selected = int(words[1])
-        queue.calls.append((database or 0, words))
+        queue.calls.add(database or 0, words)
         queue.size += size
         self.size += size
 
@@ -167,13 +176,11 @@ class TransactionState:
         queue = self.queue
         if queue is None or queue.failure or self.has_lost_watch:
             return None
-        if not queue.calls and not self.watched:
+        if not queue.calls.count and not self.watched:
             return None
-        transaction = Transaction(user, [*self.watched.values()], queue.calls)
+        write = queue.calls.write(user, [*self.watched.values()])
         self.end()
-        return Write(
-            encode_request(transaction), length_of_reply(queue.calls), cost_keys(queue.calls)
-        )
+        return write
 
     def end(self) -> None:
         """Forgets the transaction and the watched keys."""
@@ -223,31 +230,3 @@ class TransactionState:
                 return ErrorReply("EXECABORT", failure) if failure else []
             case _:
                 raise AssertionError(f"{name} has no implementation")
-
-
-def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
-    """Returns a query for about how many bytes of values a transaction will answer with.
-
-    It covers the database of the first command.
-    """
-    read = [
-        key
-        for database, words in calls
-        if database == calls[0][0]
-        for key in _answered_keys(TRANSACTED[words[0]], words)
-    ]
-    if not read:
-        return None
-    return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *read], calls[0][0])
-
-
-def _answered_keys(command: Command, words: list[bytes]) -> list[bytes]:
-    """Returns the keys of which a call may answer with long values or many members."""
-    if command.name in MOVING_WRITES or command.name in READING_WRITES:
-        return [words[1]]
-    if command.is_write:
-        key = command.returned_key(words)
-        return [] if key is None else [key]
-    if command.level >= COLLECTIONS_LEVEL and not command.may_take_long:
-        return []
-    return [key for key, _ in command.used_keys(words)]

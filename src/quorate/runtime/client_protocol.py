@@ -8,6 +8,8 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from quorate.runtime.clients import Clients
+from quorate.runtime.read_ahead import ReadAhead
+from quorate.runtime.spool import SpoolSpace
 from quorate.runtime.tls_session import TlsSession
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
@@ -128,10 +130,13 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     Args:
         clients: of the node.
+        space: for input that the node cannot take yet.
         tls: of this connection, after its handshake; None for plain text.
     """
 
-    def __init__(self, clients: Clients, tls: TlsSession | None = None) -> None:
+    def __init__(self, clients: Clients, space: SpoolSpace, tls: TlsSession | None = None) -> None:
+        self._space = space
+        self._read_ahead: ReadAhead | None = None  # once the client has left replies unread
         self._tls = tls
         self._clients = clients
         self._connection = 0
@@ -140,6 +145,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._replies: ReplyWriter
         self._is_closing = False
         self._has_sent_eof = False
+        self._is_finished = False  # the node knows that no more input comes
         self._is_reading_paused = False
         self._linger: asyncio.TimerHandle | None = None
 
@@ -168,6 +174,8 @@ class ClientProtocol(asyncio.BufferedProtocol):
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
         """Returns where to read to."""
         buffer = self._clients.read_buffer()
+        if self._read_ahead is not None:
+            buffer = self._read_ahead.limit(buffer)
         return buffer if self._tls is None else buffer[:TLS_READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
@@ -175,7 +183,10 @@ class ClientProtocol(asyncio.BufferedProtocol):
         if self._is_closing:
             return
         if self._has_sent_plain_text:
-            self._clients.data(self._connection, nbytes)
+            if self._read_ahead is None:
+                self._clients.data(self._connection, nbytes)
+            else:
+                self._receive(self._clients.read_buffer()[:nbytes].tobytes())
         elif self._tls is not None:
             self._decrypt(self._tls, self._clients.read_buffer()[:nbytes])
         elif nbytes and self._clients.read_buffer()[0] == TLS_FIRST_BYTE[0]:
@@ -194,14 +205,25 @@ class ClientProtocol(asyncio.BufferedProtocol):
         except ssl.SSLError:
             self.abort()
             return
-        self._pass_on(plain)
+        self._receive(plain)
         if tls.has_ended:
             self._end_input()
 
+    def _receive(self, data: bytes) -> None:
+        if self._read_ahead is None:
+            self._pass_on(data)
+        else:
+            self._read_ahead.receive(data)
+
     def _end_input(self) -> None:
-        """Handles the end of the client's TLS like that of its stream: not while input waits."""
-        if not (self._is_reading_paused or self._has_sent_eof or self._is_closing):
-            self.eof_received()
+        """Tells the node if the client's stream or its TLS has ended: not while input waits."""
+        if self._is_reading_paused or self._is_finished or self._is_closing:
+            return
+        if self._read_ahead is not None and self._read_ahead.has_input:
+            return
+        if self._has_sent_eof or (self._tls is not None and self._tls.has_ended):
+            self._has_sent_eof = self._is_finished = True
+            self._clients.finished(self._connection)
 
     def _pass_on(self, data: bytes) -> None:
         if data:
@@ -217,24 +239,47 @@ class ClientProtocol(asyncio.BufferedProtocol):
             True, or else the transport would close at once.
         """
         self._has_sent_eof = True
+        if self._read_ahead is not None:
+            self._read_ahead.end_input()
         if self._is_closing:
             self.close_when_sent()
         else:
-            self._clients.finished(self._connection)
+            self._end_input()
         return True
 
     def pause_writing(self) -> None:
         """Stops writing until the socket has taken what the transport has."""
         self._replies.pause()
+        if self._read_ahead is None and not self._is_closing:
+            self._read_ahead = ReadAhead(
+                self._transport,
+                self._clients,
+                self._connection,
+                self._space,
+                is_node_ready=not self._is_reading_paused,
+                pass_on=self._pass_on,
+                on_drained=self._end_input,
+                on_overflow=self._refuse_rest,
+            )
+            if self._has_sent_eof:
+                self._read_ahead.end_input()
+        if self._read_ahead is not None:
+            self._read_ahead.replies_blocked()
+
+    def _refuse_rest(self) -> None:
+        address = shown_address(self._transport.get_extra_info("peername"))
+        self._clients.refuse_rest(self._connection, address)
 
     def resume_writing(self) -> None:
         """Goes on writing, and reports what is still unsent."""
+        if self._read_ahead is not None:
+            self._read_ahead.replies_moved()
         self._replies.resume()
         self._clients.unsent(self._connection, self._replies.held_bytes)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         """Drops the unsent replies and closes the connection of the node."""
-        self._is_closing = True
+        self._begin_closing()
         if self._linger is not None:
             self._linger.cancel()
         self._replies.drop()
@@ -256,7 +301,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     def close_when_sent(self) -> None:
         """Closes the connection after the last reply."""
-        self._is_closing = True
+        self._begin_closing()
         self._transport.pause_reading()
         self._replies.end_with(self._transport.close)
 
@@ -272,7 +317,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             return
         if self._is_closing:
             return
-        self._is_closing = True
+        self._begin_closing()
         self._replies.end_with(self._transport.write_eof)
         self._transport.resume_reading()
         loop = asyncio.get_running_loop()
@@ -280,14 +325,22 @@ class ClientProtocol(asyncio.BufferedProtocol):
 
     def abort(self) -> None:
         """Closes the connection at once."""
-        self._is_closing = True
+        self._begin_closing()
         self._replies.drop()
         self._transport.abort()
+
+    def _begin_closing(self) -> None:
+        self._is_closing = True
+        if self._read_ahead is not None:
+            self._read_ahead.close()
+            self._read_ahead = None
 
     def pause_reading(self) -> None:
         """Stops reading from the client."""
         self._is_reading_paused = True
-        if not self._is_closing:
+        if self._read_ahead is not None:
+            self._read_ahead.pause()
+        elif not self._is_closing:
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
@@ -295,7 +348,9 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._is_reading_paused = False
         if self._tls is not None and self._tls.has_ended:
             asyncio.get_running_loop().call_soon(self._end_input)
-        if not self._is_closing:
+        if self._read_ahead is not None:
+            self._read_ahead.resume()
+        elif not self._is_closing:
             self._transport.resume_reading()
 
 

@@ -4,6 +4,7 @@ Clients may send or request more than one turn should take. The rest waits for t
 that no flood of requests or replies keeps a node from its peers for an election timeout.
 """
 
+import asyncio
 import logging
 import time
 from collections import deque
@@ -15,6 +16,7 @@ from quorate.node.gateway import Gateway
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.runtime.clock import monotonic_us
+from quorate.runtime.refused_pipeline import QUIET_US, RefusedPipeline
 
 DATA_TIME_US: Final = 20_000
 """How long one turn takes in data from clients. The rest waits for the next turn."""
@@ -113,6 +115,9 @@ class Clients:
         self._unfinished: set[int] = set()  # connections that are to end
         self._delayed: dict[int, _Delayed] = {}
         self._strangers: set[int] = set()  # may have logged in since
+        self._refused: dict[int, RefusedPipeline] = {}
+        self._spooling: set[int] = set()
+        self._refusal_timer: asyncio.TimerHandle | None = None
 
     # ------------------------------------------------------------------ from their sockets
 
@@ -144,7 +149,12 @@ class Clients:
         if not self._data_until_us:
             self._data_until_us = now + DATA_TIME_US
         assert connection not in self._untaken, "nothing is read from a client that is paused"
-        if size <= SLICE_BYTES and now < self._data_until_us and connection not in self._strangers:
+        if (
+            size <= SLICE_BYTES
+            and now < self._data_until_us
+            and connection not in self._strangers
+            and not self._refused
+        ):
             data = self._read_buffer[:size].tobytes()
             if self._gateway.client_data(connection, data, now):
                 self._pause(connection)
@@ -166,6 +176,32 @@ class Clients:
         self._gateway.client_unsent(connection, size, monotonic_us())
         self._on_event()
 
+    def is_stranger(self, connection: int) -> bool:
+        """Whether a client has yet to log in."""
+        return self._gateway.is_stranger(connection)
+
+    def progressed(self, connection: int) -> None:
+        """Notes that a client with unread replies is still sending."""
+        self._gateway.client_progressed(connection, monotonic_us())
+
+    def set_spooling(self, connection: int, *, is_spooling: bool) -> None:
+        """Notes whether input of a client waits in its spool."""
+        if is_spooling:
+            self._spooling.add(connection)
+        else:
+            self._spooling.discard(connection)
+
+    def refuse_rest(self, connection: int, address: str) -> None:
+        """Answers each command of a client that the node has not got yet with an error."""
+        if connection in self._refused or self._is_leaving:
+            return
+        parser, now = self._gateway.take_parser(connection), monotonic_us()
+        if parser is None:
+            return
+        self._refused[connection] = RefusedPipeline(parser, now)
+        self._gateway.meter.refusals.add(["pipeline-size"], command="", client=address, now=now)
+        self._on_event()
+
     def finished(self, connection: int) -> None:
         """Notes that a client will send nothing more. It may still read replies."""
         self._gateway.finish_connection(connection)
@@ -184,6 +220,8 @@ class Clients:
         self._paused.pop(connection, None)
         self._delayed.pop(connection, None)
         self._strangers.discard(connection)
+        self._refused.pop(connection, None)
+        self._spooling.discard(connection)
         self._drop_untaken(connection)
 
     # ------------------------------------------------------------------ the driver's turn
@@ -213,7 +251,10 @@ class Clients:
                 self._gateway.meter.replies_sent(ready.answered, now)
             self._send(ready.replies, now)
         for connection in ready.closing:
-            if connection in self._clients:
+            if connection in self._refused:
+                refused = self._refused[connection]
+                refused.due_at = refused.due_at or monotonic_us()
+            elif connection in self._clients:
                 client = self._clients[connection]
                 end = client.finish_when_sent if self._is_leaving else client.close_when_sent
                 self._end_after_replies(connection, end)
@@ -229,6 +270,8 @@ class Clients:
     def end_turn(self) -> None:
         """Reads again from clients for which there is room."""
         self._data_until_us = 0
+        if self._refused:
+            self._send_refusals()
         self._resume_clients()
 
     # ------------------------------------------------------------------ replies
@@ -270,6 +313,29 @@ class Clients:
             self.unsent(connection, client.unsent_bytes)
             if delayed.end is not None:
                 delayed.end()
+
+    def _send_refusals(self) -> None:
+        """Sends the next errors of refused pipelines, and ends those that are answered."""
+        now = monotonic_us()
+        for connection, refused in list(self._refused.items()):
+            client = self._clients[connection]
+            if refused.due_at is None or connection in self._delayed or client.unsent_bytes:
+                continue
+            has_input = connection in self._untaken or connection in self._spooling
+            errors = refused.take_errors(now, has_input=has_input)
+            if errors:
+                client.send(errors)
+                self._on_event()
+            if refused.has_ended:
+                del self._refused[connection]
+                client.finish_when_sent()
+            elif not errors and self._refusal_timer is None:
+                loop = asyncio.get_running_loop()
+                self._refusal_timer = loop.call_later(QUIET_US / 4e6, self._check_refusals)
+
+    def _check_refusals(self) -> None:
+        self._refusal_timer = None
+        self._on_event()
 
     def _end_after_replies(self, connection: int, end: Callable[[], None]) -> None:
         delayed = self._delayed.get(connection)
@@ -346,7 +412,7 @@ class Clients:
         waiting = deque(self._untaken)
         while waiting and now < until:
             connection = waiting.popleft()
-            if self._gateway.is_congested(connection):
+            if self._is_congested(connection):
                 continue
             data = self._untaken.pop(connection)
             rest, is_congested = self._take_slice(connection, data, now)
@@ -382,6 +448,11 @@ class Clients:
 
     def _take_slice(self, connection: int, data: memoryview, now: int) -> tuple[memoryview, bool]:
         """Takes in one slice; returns the rest, and whether the rest has to wait."""
+        if connection in self._refused:
+            refused = self._refused[connection]
+            size = max(SLICE_BYTES, refused.missing_bytes)
+            refused.receive(data[:size].tobytes(), now)
+            return data[size:], False
         if connection in self._strangers and not self._gateway.is_stranger(connection):
             self._strangers.remove(connection)
         least = STRANGER_SLICE_BYTES if connection in self._strangers else SLICE_BYTES
@@ -399,6 +470,9 @@ class Clients:
             for connection, client in self._slow_readers.items():
                 self._gateway.client_unsent(connection, client.unsent_bytes, now)
 
+    def _is_congested(self, connection: int) -> bool:
+        return connection not in self._refused and self._gateway.is_congested(connection)
+
     def _pause(self, connection: int) -> None:
         if connection in self._clients and connection not in self._paused:
             client = self._clients[connection]
@@ -411,8 +485,8 @@ class Clients:
         needs_turn = False  # thousands may be paused, so most are only looked up
         for connection, client in list(self._paused.items()):
             if connection in self._untaken:
-                needs_turn = needs_turn or not self._gateway.is_congested(connection)
-            elif not self._is_leaving and not self._gateway.is_congested(connection):
+                needs_turn = needs_turn or not self._is_congested(connection)
+            elif not self._is_leaving and not self._is_congested(connection):
                 del self._paused[connection]
                 client.resume_reading()
         if needs_turn:

@@ -63,6 +63,7 @@ from quorate.runtime.process_setup import (
     reuse_memory_of_large_values,
 )
 from quorate.runtime.snapshot_worker import SnapshotWorker
+from quorate.runtime.spool import SpoolSpace
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.runtime.web.port import serving_http
 from quorate.runtime.web.site import Site
@@ -308,6 +309,7 @@ async def _run(
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)
     links.start(driver)
+    spools = SpoolSpace(config.data_dir, config.settings.limits, stop.fail)
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
         reuse_memory_of_large_values(config.memory.size)
@@ -316,7 +318,7 @@ async def _run(
         logging_memory_warnings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):
-        async with _accepting_clients(clients, tls, driver):
+        async with _accepting_clients(clients, tls, driver, spools):
             await peers.accept(links.incoming_protocol)
             _log_start(info, identity.node, config.memory)
             driver.start()
@@ -327,6 +329,7 @@ async def _run(
             await stop.wait()
     await _leave(driver, stop, timeout_s=config.settings.stop_timeout_s)
     driver.stop()
+    spools.close()
     peers.close()
     await links.close()
     if archiver is not None:
@@ -338,9 +341,9 @@ async def _run(
 
 @contextlib.asynccontextmanager
 async def _accepting_clients(
-    listeners: Listeners, tls: NodeTls | None, driver: Driver
+    listeners: Listeners, tls: NodeTls | None, driver: Driver, spools: SpoolSpace
 ) -> AsyncIterator[None]:
-    new_protocol = partial(ClientProtocol, driver.clients)
+    new_protocol = partial(ClientProtocol, driver.clients, spools)
     with contextlib.ExitStack() as stack:
         stack.callback(listeners.close)
         if tls is None:

@@ -12,7 +12,12 @@ import io
 import re
 
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_limits import LargeRequestLimits
+from quorate.wire.resp_limits import (
+    ARGUMENT_BYTES,
+    FRAMING_BYTES,
+    UNFRAMED_ARGUMENTS,
+    LargeRequestLimits,
+)
 from quorate.wire.resp_patterns import read_number
 
 _small_header = re.compile(rb"\$([0-9]{1,3})\r\n").match
@@ -35,6 +40,7 @@ class LargeRequest:
         self._is_refused = False
         self._limits = limits
         self._arguments_left = arguments
+        self._framing_bytes = FRAMING_BYTES * max(0, arguments - UNFRAMED_ARGUMENTS)
         self._announced_bytes = 0  # of all arguments with a header that has arrived
         self._missing_bytes = -1  # of the present argument; -1 between two arguments
         self._argument = io.BytesIO()
@@ -48,13 +54,21 @@ class LargeRequest:
 
     @property
     def kept_bytes(self) -> int:
-        """How many bytes of arguments are kept."""
-        return 0 if self._is_refused else self._announced_bytes - self.missing_bytes
+        """How much memory the arguments take."""
+        if self._is_refused:
+            return 0
+        return self._announced_bytes - self.missing_bytes + ARGUMENT_BYTES * len(self.words)
 
     @property
     def missing_bytes(self) -> int:
         """How many bytes of the present argument have not arrived."""
         return max(self._missing_bytes, 0)
+
+    def stop_keeping(self) -> bool:
+        """Drops the arguments, as of a refused request; returns False if it was refused before."""
+        was_refused = self._is_refused
+        self._is_refused, self.words, self._argument = True, [], io.BytesIO()
+        return not was_refused
 
     def take_refusal(self) -> str | None:
         """Returns once why the request is refused; None if it is not."""
@@ -102,9 +116,9 @@ class LargeRequest:
             Where the first other argument begins; anything unusual about it is seen there.
         """
         longest = self._limits.max_argument_bytes
-        room = self._limits.max_request_bytes - self._announced_bytes
+        room = self._limits.max_request_bytes - self._announced_bytes - self._framing_bytes
         words: list[bytes] = []
-        while len(words) < self._arguments_left and not self._is_refused:
+        while len(words) < self._arguments_left:
             header = _small_header(data, position)
             if header is None:
                 break
@@ -115,7 +129,8 @@ class LargeRequest:
             words.append(data[start:end])
             room -= end - start
             position = end + 2
-        self.words += words
+        if not self._is_refused:
+            self.words += words
         self._arguments_left -= len(words)
         self._announced_bytes += sum(map(len, words))
         return position
@@ -135,7 +150,7 @@ class LargeRequest:
             raise ProtocolError("Protocol error: invalid bulk length")
         if length > limits.max_argument_bytes:
             self._refuse(f"string exceeds maximum allowed size ({limits.max_argument_bytes} bytes)")
-        elif self._announced_bytes > limits.max_request_bytes:
+        elif self._announced_bytes + self._framing_bytes > limits.max_request_bytes:
             self._refuse(f"request exceeds maximum allowed size ({limits.max_request_bytes} bytes)")
         self._missing_bytes = length
         return header[1]
@@ -148,8 +163,5 @@ class LargeRequest:
             self._argument = io.BytesIO()
 
     def _refuse(self, reason: str) -> None:
-        if not self._is_refused:
-            self._is_refused = True
+        if self.stop_keeping():
             self._refusal = reason
-            self.words = []
-            self._argument = io.BytesIO()

@@ -44,6 +44,14 @@ MIB = 1024 * 1024
 LARGEST_REQUEST_BYTES = 65 * MIB
 """No request has longer arguments in total: a value of 64 MiB, its key, and the other words."""
 
+ARGUMENT_BYTES = 56
+"""Measured memory of an argument, without its own bytes."""
+
+UNFRAMED_ARGUMENTS = 100_000
+FRAMING_BYTES = 5
+"""Each further argument counts so much more, because a message between nodes has little room beyond
+`LARGEST_REQUEST_BYTES`."""
+
 
 class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a client may send from level 2 on. A larger request is refused and skipped.

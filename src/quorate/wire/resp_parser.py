@@ -26,6 +26,8 @@ _HTTP = frozenset({b"POST", b"HOST:"})
 _MAX_REUSED_READER_BYTES: Final = 64 * 1024
 """hiredis keeps a buffer as large as its largest input; after a larger one it is made anew."""
 
+_REFUSING: Final = LargeRequestLimits(max_arguments=0)
+
 # Redis ignores an array without elements, be it empty, null, or of any negative length.
 _empty_array = re.compile(rb"\*(?:0|-[1-9][0-9]{0,18})\r\n").match
 
@@ -60,6 +62,7 @@ class RequestParser:
         self._incomplete = bytearray()  # the beginning of a request
         self._large: LargeRequest | None = None  # the one that is arriving
         self._is_plain = True  # no large request is arriving, and the client made no error
+        self._keeps = True
 
     @property
     def kept_bytes(self) -> int:
@@ -73,6 +76,32 @@ class RequestParser:
         if self._large is not None:
             return self._large.missing_bytes
         return max(0, self._guard.announced_bytes - len(self._incomplete))
+
+    @property
+    def is_inside_request(self) -> bool:
+        """Whether only the beginning of a request has arrived."""
+        return self._large is not None or bool(self._incomplete)
+
+    def stop_keeping(self) -> int:
+        """Returns requests only to be counted from now on: an incomplete one is refused at once.
+
+        Returns:
+            1 if a request has begun that `receive` has not returned and will not return; else 0.
+        """
+        self._keeps = False
+        self.large_limits = _REFUSING
+        if self._large is not None:
+            return int(self._large.stop_keeping())
+        try:
+            return len(self._refuse_incomplete())
+        except ProtocolError:
+            return 1
+
+    def _refuse_incomplete(self) -> list[list[bytes]]:
+        if not self._incomplete.startswith(b"*") or b"\n" not in self._incomplete:
+            return []
+        large, rest = self._begin_large(bytes(self._incomplete), _REFUSING)
+        return self._receive_large(large, rest, [])
 
     def receive(self, data: bytes) -> list[list[bytes]]:
         """Takes in bytes and returns the requests that they complete.
@@ -109,7 +138,7 @@ class RequestParser:
             del self._incomplete[:end]
         else:
             self._incomplete += data[end:]
-        return requests
+        return requests if self._keeps else requests + self._refuse_incomplete()
 
     def _fail(self, error: ProtocolError, requests: list[list[bytes]]) -> NoReturn:
         """Ignores all later bytes, and raises the error with the requests before it."""

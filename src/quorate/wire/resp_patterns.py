@@ -88,6 +88,12 @@ where the bytes of that argument begin. Group 2 is the length of that argument, 
 `(?(2)(?!))` ends the repeat behind it. Group 1 marks where the last request begins.
 """
 
+SMALL_REPLIES = 64
+match_small_replies = _compile(
+    rf"(?:{_small_bulk}|(?::(?:0|-?[1-9][0-9]{{0,17}})|\+OK|\$-1)\r\n){{{SMALL_REPLIES}}}"
+).match
+"""Matches `SMALL_REPLIES` replies in a row, each a small bulk string, an integer, OK or null."""
+
 small_bulk_runs = tuple(
     (count, _compile(rf"{_small_bulk}{{{count}}}").match) for count in (16, 4, 1)
 )
