@@ -6,7 +6,7 @@ from operator import itemgetter
 import pytest
 from tests.slice_timers import run_in_slices
 
-from quorate.kv.parts import sorted_in_parts
+from quorate.kv.parts import release, sorted_in_parts, string_parts
 
 
 @pytest.mark.parametrize("count", [0, 100, 8_193, 40_000])
@@ -22,3 +22,18 @@ def test_sorting_in_parts_is_stable_and_pauses(count, different):
 @pytest.mark.parametrize("items", [range(30_000), range(30_000, 0, -1), [2, 1, 1, 1, 0] * 9_000])
 def test_sorting_in_parts_needs_no_key(items):
     assert sorted_in_parts(items) == sorted(items)
+
+
+@pytest.mark.parametrize("long", [0, 1, 20])
+def test_long_strings_make_short_parts_that_keep_pairs_together(long):
+    strings = [b"a"] * 1_001 + [bytes(400_000)] * long + [b"b"] * 1_001
+    parts = list(string_parts(strings))
+    assert [each for part in parts for each in part] == strings
+    assert all(len(part) % 2 == 0 for part in parts[:-1])
+    assert max(sum(map(len, part)) for part in parts) <= 2**20
+
+
+def test_a_long_list_is_released_with_pauses():
+    items = list(range(10_000))
+    assert run_in_slices(lambda: release(items, 100))[1] == 99
+    assert len(items) == 100

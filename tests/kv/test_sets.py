@@ -13,8 +13,8 @@ def names(*bounds):
     return [b"m%d" % number for number in range(*bounds)]
 
 
-def with_set(members):
-    server = Server()
+def with_set(members, **settings):
+    server = Server(**settings)
     assert server.write("SADD", "s", *members) == len(members)
     return server
 
@@ -110,7 +110,7 @@ def test_few_long_values_are_scanned_in_parts():
 
 
 def test_too_much_work_is_refused_and_changes_nothing():
-    server = with_set([b"a" * 1_000_000])
+    server = with_set([b"a" * 1_000_000], level=6)
     server.write("SADD", "t", "m")
     for reply in (
         server.read("SRANDMEMBER", "t", 1 - 2**63),

@@ -5,8 +5,8 @@ from tests.kv.server import Server
 from quorate.kv.replies import NULL_ARRAY, Shape, Shaped
 
 
-def filled(size):
-    server = Server()
+def filled(size, **settings):
+    server = Server(**settings)
     assert server.write("ZADD", "z", *flat([(each, each) for each in range(size)])) == size
     return server
 
@@ -89,7 +89,7 @@ def test_a_pop_with_too_large_a_reply_removes_nothing():
 
 @pytest.mark.long
 def test_100_000_members_fit_into_a_command_and_far_more_are_refused():
-    server = filled(100_000)
+    server = filled(100_000, level=6)
     assert len(server.read("ZRANGE", "z", 0, -1, "WITHSCORES").items) == 200_000
     for name in ("ZUNIONSTORE", "ZINTERSTORE"):
         assert server.write(name, "result", 2, "z", "z") == 100_000

@@ -134,14 +134,15 @@ class HashedDict(Generic[ValueT]):
             self._length += 1
             self.key_bytes += len(key)
             if self._ranks is not None:
-                self._ranks.add(self._leaf(place), key)
+                self._ranks.add(self._leaf(place), key_hash, key)
             if len(bucket) > BUCKET_KEYS and self._depths[place] < _MAX_DEPTH:
                 self._split(place)
         return old
 
     def pop(self, key: bytes) -> ValueT | None:
         """Removes a key. Returns its value, or None if there was none."""
-        place = crc32(key) >> self._shift
+        key_hash = crc32(key)
+        place = key_hash >> self._shift
         bucket = self._directory[place]
         if key not in bucket:
             return None
@@ -150,7 +151,7 @@ class HashedDict(Generic[ValueT]):
         self._length -= 1
         self.key_bytes -= len(key)
         if self._ranks is not None:
-            self._ranks.remove(self._leaf(place), key)
+            self._ranks.remove(self._leaf(place), key_hash, key)
         value = bucket.pop(key)
         if len(bucket) <= MERGED_KEYS and len(bucket) % _POPS_PER_MERGE == 0:
             self._merge(place)

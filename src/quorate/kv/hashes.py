@@ -36,7 +36,9 @@ _LONGEST_INFINITY: Final = 9
 _CHANGE_STEPS: Final = 7
 _DEADLINE_STEPS: Final = 15
 """Both are for each field, the second one in a hash with deadlines."""
-_FLOAT_STEPS: Final = 400
+_FLOAT_STEPS: Final = 300
+_SHORT_PAIRS_BYTES: Final = 512
+"""In pairs up to this length together, it is not worth telling names from values."""
 
 
 def _pay_for_fields(call: Call, fields: Hash, count: int, length: int) -> None:
@@ -48,14 +50,16 @@ def _pay_for_fields(call: Call, fields: Hash, count: int, length: int) -> None:
 
 def _prepare_pairs(call: Call, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
     """Pays for setting fields to values, all of this length; refuses them if they would not fit."""
-    if not call.counts_all_work:
-        return
-    count, name_bytes, growth = len(pairs) // 2, 0, 0
-    for part in string_parts(pairs):
-        name_bytes += len(part[0]) if len(part) == 2 else total_length(part[::2])
+    count, name_bytes = len(pairs) // 2, length
+    if length > _SHORT_PAIRS_BYTES:
+        name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
     _pay_for_fields(call, fields, count, name_bytes)
-    if call.keyspace.has_room_for(fields.size_for(count, length)):
-        return
+    most = fields.size_for(count, length)
+    call.check_growth(most if call.keyspace.has_room_for(most) else _growth(fields, pairs))
+
+
+def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
+    growth = 0
     for part in string_parts(pairs):
         for position in range(0, len(part), 2):
             field, value = part[position], part[position + 1]
@@ -64,7 +68,7 @@ def _prepare_pairs(call: Call, fields: Hash, pairs: Sequence[bytes], length: int
                 growth += fields.size_for(1, len(field) + len(value))
             else:
                 growth += max(0, len(value) - len(old))
-    call.check_growth(growth)
+    return growth
 
 
 @HASHES.command(

@@ -232,7 +232,8 @@ def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
         raise CommandError("index out of range")
     length = checked_length(call, [element])
     if not call.keyspace.has_room_for(length):
-        call.check_growth(length - len(elements.at(position)))
+        length -= len(elements.at(position))
+    call.check_growth(length)
     call.spend_from_level_7(REPLACE_STEPS)
     call.database.prepare_change(key, elements)
     elements.replace(position, position + 1, [element])

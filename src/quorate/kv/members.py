@@ -26,7 +26,7 @@ _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
 _DRAWS_PER_SORT: Final = 8
 """A sorted bucket stays so. From level 7 on, a draw pays only this share of sorting one."""
-_CHANGED_PER_STEP: Final = 32
+_CHANGED_PER_STEP: Final = 64
 """Bytes of members that are added or removed: they are hashed several times, copied, compared."""
 _REPEATED_BYTES: Final = 16
 """The memory of a place in a reply. The data bounds their number only if no member repeats."""
@@ -53,7 +53,7 @@ def checked_length(call: Call, strings: Sequence[bytes]) -> int:
 def pay_for_changes(call: Call, value: Keyed[ValueT], count: int, length: int) -> None:
     """Pays, from level 7 on, for the bytes of members that are added or removed.
 
-    Their neighbours count too, which are hashed when a bucket splits or keeps its order.
+    Their neighbours count too, which are hashed when their bucket is split.
     """
     if call.counts_all_work:
         if value.is_hashed:
@@ -65,18 +65,19 @@ def check_additions(
     call: Call, value: Keyed[ValueT], members: Sequence[bytes], length: int
 ) -> None:
     """Refuses members with this length together if those that are new would not fit."""
-    if not call.counts_all_work or call.keyspace.has_room_for(value.size_for(len(members), length)):
-        return
-    growth = 0
-    for part in string_parts(members):
-        growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
+    growth = value.size_for(len(members), length)
+    if not call.keyspace.has_room_for(growth):  # only then is it worth looking for each
+        growth = 0
+        for part in string_parts(members):
+            growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
     call.check_growth(growth)
 
 
 def check_replacement(call: Call, key: bytes, size: int) -> None:
     """Refuses a value of this size if it would not fit in the place of what a key holds."""
-    if call.counts_all_work:
-        call.check_growth(size - (call.database.size_of(key) or 0))
+    if not call.keyspace.has_room_for(size):
+        size -= call.database.size_of(key) or 0
+    call.check_growth(size)
 
 
 def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:

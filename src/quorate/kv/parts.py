@@ -20,7 +20,10 @@ def string_parts(strings: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
 
     Each part begins at an even position, so pairs stay together.
     """
-    return (strings,) if len(strings) <= 2 else _string_parts(strings)
+    count = len(strings)
+    if count <= 2 or (count <= _PART_STRINGS and sum(map(len, strings)) <= PART_STRING_BYTES):
+        return (strings,)  # faster than a generator
+    return _string_parts(strings)
 
 
 def _string_parts(strings: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

@@ -4,7 +4,8 @@ The buckets are the leaves of a binary tree over the bits of the hash. Node 1 is
 n has the children 2n and 2n + 1. All of this is a cache: ranks follow from the keys alone.
 """
 
-from bisect import bisect_left
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection
 from zlib import crc32
 
@@ -13,14 +14,22 @@ from quorate.slices import pause_point
 
 def in_order(keys: Collection[bytes], hash_of: Callable[[bytes], int] = crc32) -> list[bytes]:
     """Returns distinct keys in the order of their hashes, and then of their bytes."""
+    return _hashes_and_keys(keys, hash_of)[1]
+
+
+def _hashes_and_keys(
+    keys: Collection[bytes], hash_of: Callable[[bytes], int]
+) -> tuple[list[int], list[bytes]]:
     by_hash = dict(zip(map(hash_of, keys), keys, strict=True))
     if len(by_hash) < len(keys):
-        return sorted(sorted(keys), key=hash_of)
-    return [*map(by_hash.__getitem__, sorted(by_hash))]
+        ordered = sorted(sorted(keys), key=hash_of)
+        return [*map(hash_of, ordered)], ordered
+    hashes = sorted(by_hash)
+    return hashes, [*map(by_hash.__getitem__, hashes)]
 
 
-def _position(key: bytes) -> tuple[int, bytes]:
-    return crc32(key), key
+def _position(hashes: "array[int]", keys: list[bytes], key_hash: int, key: bytes) -> int:
+    return bisect_left(keys, key, bisect_left(hashes, key_hash), bisect_right(hashes, key_hash))
 
 
 class Ranks:
@@ -31,7 +40,7 @@ class Ranks:
     """
 
     def __init__(self, leaves: dict[int, int]) -> None:
-        self._orders: dict[int, list[bytes]] = {}
+        self._orders: dict[int, tuple[array[int], list[bytes]]] = {}  # hashes and keys
         self._counts = counts = leaves.copy()
         for leaf in leaves:
             pause_point()
@@ -56,20 +65,27 @@ class Ranks:
         """Returns the keys of a leaf in order; read-only."""
         order = self._orders.get(leaf)
         if order is None:
-            order = self._orders[leaf] = in_order(bucket, hash_of)
-        return order
+            hashes, keys = _hashes_and_keys(bucket, hash_of)
+            order = self._orders[leaf] = array("I", hashes), keys
+        return order[1]
 
-    def add(self, leaf: int, key: bytes) -> None:
+    def add(self, leaf: int, key_hash: int, key: bytes) -> None:
         """Counts a new key."""
         self._count(leaf, 1)
         if (order := self._orders.get(leaf)) is not None:
-            order.insert(bisect_left(order, _position(key), key=_position), key)
+            hashes, keys = order
+            position = _position(hashes, keys, key_hash, key)
+            hashes.insert(position, key_hash)
+            keys.insert(position, key)
 
-    def remove(self, leaf: int, key: bytes) -> None:
+    def remove(self, leaf: int, key_hash: int, key: bytes) -> None:
         """Stops counting a key."""
         self._count(leaf, -1)
         if (order := self._orders.get(leaf)) is not None:
-            del order[order.index(key, bisect_left(order, crc32(key), key=crc32))]
+            hashes, keys = order
+            position = _position(hashes, keys, key_hash, key)
+            del hashes[position]
+            del keys[position]
 
     def _count(self, node: int, change: int) -> None:
         counts = self._counts
