@@ -22,6 +22,7 @@ from quorate.kv.requests import (
     encode_request,
 )
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
+from quorate.kv.writes import decode_long_write
 
 MIB = 1024 * 1024
 MALFORMED = ErrorReply("ERR", "malformed command")
@@ -298,6 +299,17 @@ def test_long_transaction_with_a_malformed_call_changes_nothing(wrong):
     calls = [(0, [b"SET", b"k", bytes(100_000)]), wrong]
     assert server.apply(Transaction("", [], calls)) == MALFORMED
     assert server.read("DBSIZE") == 0
+
+
+def test_many_words_are_decoded_in_slices():
+    words = [b"RPUSH", b"k", *[b"%d" % n for n in range(70_000)], b"", bytes(300), bytes(70_000)]
+    request = Request(3, "7", words)
+    decoded, pauses = run_in_slices(lambda: decode_long_write(encode_request(request)))
+    assert decoded == request
+    assert pauses > 30
+    calls = [(1, [b"PING"]), (2, words)]
+    assert [*decode_long_write(encode_request(Transaction("", [], calls)))] == calls
+    assert Server().apply(Request(0, "", [*words, 5])) == MALFORMED
 
 
 @pytest.mark.parametrize("cuts_arrays", [False, True])

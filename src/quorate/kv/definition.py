@@ -156,6 +156,8 @@ class Command:
             call.options = NO_OPTIONS
             return self.run(call, *words[1:])
         arguments, call.options = self.syntax.parse(words)
+        if len(words) > PART_ITEMS:
+            pause_point()
         return self.run(call, *arguments)
 
     def execute_in_entry(self, call: Call, words: list[bytes]) -> Reply:

@@ -26,6 +26,7 @@ from quorate.kv.query import Figures, Query
 from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.kv.requests import (
     DROPPED_REPLY,
+    LONG_WRITE_BYTES,
     OK_REPLY,
     LongTransaction,
     ProposeMaxMemory,
@@ -42,10 +43,10 @@ from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORD_ST
 from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
 from quorate.slices import pause_point
 
-_SHORT_BYTES: Final = 64 * 1024
 _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
+_WORDS_FREED_AT_ONCE: Final = 50_000
 
 
 class KeyValueMachine:
@@ -117,7 +118,7 @@ class KeyValueMachine:
         """
         keyspace = self._keyspace
         keyspace.free_excess()
-        is_short = len(command) <= _SHORT_BYTES
+        is_short = len(command) <= LONG_WRITE_BYTES
         try:
             decoded = decode_write(command) if is_short else decode_long_write(command)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -309,6 +310,9 @@ class KeyValueMachine:
         elif command.level >= COLLECTIONS_LEVEL:
             call.max_reply_bytes = LARGEST_VALUE_BYTES
         reply = command.execute_in_entry(call, words)
+        while len(words) > _WORDS_FREED_AT_ONCE:
+            del words[-_WORDS_FREED_AT_ONCE:]
+            pause_point()
         return OK_REPLY if reply is OK else encode_reply(reply, cuts_arrays=counts_all_work)
 
     def _count_steps(self, steps: int) -> None:

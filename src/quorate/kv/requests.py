@@ -21,6 +21,7 @@ from quorate.kv.replies import (
     Shaped,
     SimpleString,
 )
+from quorate.kv.word_decoding import decode_words
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.slices import in_parts, pause_point
 
@@ -40,6 +41,14 @@ class Request(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
     words: list[bytes]
+
+
+class LongRequest(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
+    """A `Request` as it is read if it is long."""
+
+    database: Annotated[int, msgspec.Meta(ge=0)]
+    user: str
+    encoded_words: msgspec.Raw
 
 
 class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -84,10 +93,20 @@ class LongTransaction(
     def __iter__(self) -> Iterator[tuple[int, list[bytes]]]:
         """Yields the calls, with pause points. Raises `msgspec.DecodeError` for a wrong one."""
         for part in in_parts(self.encoded_calls, _CALLS_PER_PAUSE):
-            yield from map(_decode_call, part)
+            for call in part:
+                if len(call) <= LONG_WRITE_BYTES:
+                    yield _decode_call(call)
+                else:
+                    database, words = _decode_long_call(call)
+                    yield database, decode_words(words)
 
 
+LONG_WRITE_BYTES = 64 * 1024
+"""A longer write is decoded in parts."""
 _CALLS_PER_PAUSE = 256
+_decode_long_call = msgspec.msgpack.Decoder(
+    tuple[Annotated[int, msgspec.Meta(ge=0)], msgspec.Raw]
+).decode
 _decode_call = msgspec.msgpack.Decoder(
     tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]
 ).decode

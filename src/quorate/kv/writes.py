@@ -8,9 +8,17 @@ import msgspec
 from quorate.kv import level1
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.definition import Command
-from quorate.kv.requests import LongTransaction, Request, Setting, Transaction, encode_request
+from quorate.kv.requests import (
+    LongRequest,
+    LongTransaction,
+    Request,
+    Setting,
+    Transaction,
+    encode_request,
+)
 from quorate.kv.user_changes import UserChange
 from quorate.kv.users import ANONYMOUS, DEFAULT_ID
+from quorate.kv.word_decoding import decode_words
 from quorate.slices import in_parts
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
@@ -19,14 +27,16 @@ AnyWrite = FirstWrite | Request | Transaction | LongTransaction | UserChange | S
 decode_write: Final = msgspec.msgpack.Decoder(
     FirstWrite | Request | Transaction | UserChange | Setting
 ).decode
-_decode_long_transaction: Final = msgspec.msgpack.Decoder(LongTransaction).decode
-_TRANSACTION_HEAD: Final = encode_request(Transaction("", [], []))[:2]
+_decode_long: Final = msgspec.msgpack.Decoder(
+    FirstWrite | LongRequest | LongTransaction | UserChange | Setting
+).decode
 
 
 def decode_long_write(encoded: bytes) -> AnyWrite:
-    """Does what `decode_write` does, but leaves the calls of a transaction encoded."""
-    decode = _decode_long_transaction if encoded.startswith(_TRANSACTION_HEAD) else decode_write
-    write: AnyWrite = decode(encoded)
+    """Does what `decode_write` does, with pause points. The calls of a transaction stay encoded."""
+    write: AnyWrite | LongRequest = _decode_long(encoded)
+    if isinstance(write, LongRequest):
+        return Request(write.database, write.user, decode_words(write.encoded_words))
     return write
 
 
