@@ -18,13 +18,14 @@ from quorate.kv.errors import CommandError
 from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
-from quorate.kv.requests import SetMaxMemory, Transaction, Watched, encode_request
+from quorate.kv.requests import Transaction, Watched, encode_request
 from quorate.kv.scripts import cost_keys
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
 from quorate.kv.work import WORK_LEVEL
 from quorate.kv.writes import encode_write, is_set_with_options
+from quorate.node.cluster_settings import parse_setting
 from quorate.node.connection_state import ConnectionState
 from quorate.node.encoded_calls import (
     MOVING_WRITES,
@@ -34,7 +35,6 @@ from quorate.node.encoded_calls import (
     length_of_reply,
 )
 from quorate.node.limits import NodeLimits
-from quorate.node.memory_limit import parse_max_memory
 from quorate.node.missing_commands import BLOCKING_COMMANDS
 from quorate.node.request_sizes import PART_WORDS, longest_word, pending_bytes
 from quorate.node.requests import Call, Question, Read, Request, Write, printable
@@ -361,8 +361,8 @@ class Parser:
         match command.name:
             case "once":
                 return self._once(words, state, size)
-            case "config" if (size_limit := parse_max_memory(words, self.level)) is not None:
-                return Write(encode_request(SetMaxMemory(state.user, size_limit)))
+            case "config" if (setting := parse_setting(words, self.level, state.user)) is not None:
+                return Write(encode_request(setting))
             case "quorate.session":
                 return Call(OpenSession(session_owner(state)))
             case "quorate.open":
