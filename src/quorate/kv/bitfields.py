@@ -9,6 +9,7 @@ from quorate.kv.access import READ, WRITE, UsedKeys
 from quorate.kv.bits import BITS, parse_offset
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
+from quorate.kv.parts import release
 from quorate.kv.replies import Reply
 from quorate.kv.strings import lengthened, string_in
 from quorate.kv.syntax import parse_integer
@@ -176,6 +177,7 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
             each.field.read(string) if each.name == b"GET" else _execute(string, each)
             for each in part
         ]
+    release(operations)
     return replies
 
 

@@ -1,6 +1,7 @@
 """The commands on keys of any type, and on whole databases."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from itertools import chain
 
 from quorate.kv.collection import Collection
 from quorate.kv.database import Database
@@ -44,7 +45,7 @@ _LEVEL_2_MAX_MATCHED = 5_000
 _LEVEL_3_MAX_COPIED = 100_000
 
 _SCANNED_STEPS = 8
-_LISTED_STEPS = 2
+_LISTED_STEPS = 3
 _ORDERED_STEPS = 3
 _SORTED_STEPS = 6
 _COPIED_MEMBER_STEPS = 3
@@ -52,6 +53,13 @@ _RENAME_STEPS = 40
 _CLEAR_STEPS = 100
 _DRAWN_KEYS = 1_000
 """`RANDOMKEY` puts about this many in order."""
+
+
+def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
+    """Returns the keys; many come with pause points between them."""
+    if len(keys) <= KEYS_PER_PART:
+        return keys
+    return chain.from_iterable(in_parts(keys, KEYS_PER_PART))
 
 
 @KEYS.command(
@@ -65,10 +73,7 @@ def exists(call: Call, *keys: bytes) -> Reply:
     if len(keys) == 1:
         return int(database.size_of(keys[0]) is not None)
     call.spend_from_level_7(LOOKUP_STEPS * len(keys))
-    count = 0
-    for part in in_parts(keys, KEYS_PER_PART):
-        count += sum([database.size_of(key) is not None for key in part])
-    return count
+    return sum(database.size_of(key) is not None for key in _each(keys))
 
 
 @KEYS.command(
@@ -79,10 +84,7 @@ def del_(call: Call, *keys: bytes) -> Reply:
     call.spend_from_level_7(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
         return int(database.delete(keys[0]))
-    count = 0
-    for part in in_parts(keys, KEYS_PER_PART):
-        count += sum([database.delete(key) for key in part])
-    return count
+    return sum(map(database.delete, _each(keys)))
 
 
 @KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
@@ -255,18 +257,6 @@ def read(call: Call, *keys: bytes) -> Reply:
 )
 def types(call: Call, *keys: bytes) -> Reply:
     return [call.keyspace.clock.index, [_type(call, key) for key in _each(keys)]]
-
-
-@INTERNAL.command("LENGTHS key [key ...]", "readonly", "The total length of some strings.")
-def lengths(call: Call, *keys: bytes) -> Reply:
-    values = map(call.database.get, _each(keys))
-    return sum(len(value) for value in values if isinstance(value, String))
-
-
-def _each(keys: Sequence[bytes]) -> Iterator[bytes]:
-    """Yields the keys, with pause points."""
-    for part in in_parts(keys, KEYS_PER_PART):
-        yield from part
 
 
 def _type(call: Call, key: bytes) -> str:

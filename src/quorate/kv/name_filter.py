@@ -20,7 +20,7 @@ _GLOB_FACTOR = 3
 # The *load* of a name is its length times the weight of the pattern.
 _LOAD_PER_STEP = 128
 _LOAD_PER_PAUSE = 4 * 1024 * 1024
-_SEARCH_WEIGHT = 6
+_SEARCH_WEIGHT = 3
 _LAZY_SEARCH_WEIGHT = 30
 _SHORT_TEXT_BYTES = 32
 

@@ -87,6 +87,7 @@ def _sort(call: Call, key: bytes, options: SortOptions) -> Reply:
     call.spend(REPLY_STEPS * len(members) * len(patterns))
     call.spend_from_level_7((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
     results, size = _results(call, members, patterns)
+    release(members)
     if options.destination is None:
         call.check_reply(size)
         return results
@@ -146,13 +147,24 @@ def _select(call: Call, key: bytes, options: SortOptions) -> list[bytes]:
     length = len(value)
     start, stop = options.limits(length)
     if not options.is_unsorted:
-        return _ordered(call, _load(call, value, 0, length), options)[start:stop]
+        return _within(_ordered(call, _load(call, value, 0, length), options), start, stop)
     if isinstance(value, Set) and options.destination is not None:  # sorted, as in Redis
         members = _load(call, value, 0, length)
-        return _by_bytes(call, members, options)[start:stop]
+        return _within(_by_bytes(call, members, options), start, stop)
     if options.is_descending and not isinstance(value, Set):
         return _load(call, value, length - stop, length - start)[::-1]
     return _load(call, value, start, stop)
+
+
+def _within(members: list[bytes], start: int, stop: int) -> list[bytes]:
+    """Returns `members[start:stop]`. Like the functions that sort, it uses up the list."""
+    if stop - start == len(members):
+        return members
+    chosen: list[bytes] = []
+    for part in in_parts(range(start, stop)):
+        chosen += [members[position] for position in part]
+    release(members)
+    return chosen
 
 
 def _load(call: Call, value: List | Set | SortedSet, start: int, stop: int) -> list[bytes]:
@@ -160,7 +172,7 @@ def _load(call: Call, value: List | Set | SortedSet, start: int, stop: int) -> l
     if isinstance(value, List):
         return read_range(call, value, start, stop, _LOAD_STEPS)
     if isinstance(value, Set):
-        return all_members(call, value)[start:stop]
+        return _within(all_members(call, value), start, stop)
     return members_of(read_entries(call, value, start, stop, _LOAD_STEPS))
 
 
@@ -184,9 +196,7 @@ def _ordered(call: Call, members: list[bytes], options: SortOptions) -> list[byt
     numbers: list[float] = []
     for part in in_parts(texts, _PART_MEMBERS):
         numbers += [_number(text or b"") for text in part]
-    ordered = _by_weights(members, numbers, options)
-    release(numbers)
-    return ordered
+    return _by_weights(members, numbers, options)
 
 
 def _pay_for_comparing(call: Call, count: int, size: int) -> None:
@@ -197,6 +207,7 @@ def _pay_for_comparing(call: Call, count: int, size: int) -> None:
 def _by_bytes(call: Call, members: list[bytes], options: SortOptions) -> list[bytes]:
     _pay_for_comparing(call, len(members), _length_of(members))
     ordered = sorted_in_parts(members)
+    release(members)
     if options.is_descending:
         ordered.reverse()
     return ordered
@@ -235,6 +246,8 @@ def _by_weights(
         pause_point()
         ordered += [members[position] for position in reversed(order[-_PART_MEMBERS:])]
         del order[-_PART_MEMBERS:]
+    release(members)
+    release(weights)
     if not options.is_descending:
         ordered.reverse()
     return ordered

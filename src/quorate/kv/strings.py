@@ -14,7 +14,7 @@ from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.syntax import MAX_INTEGER, Options, parse_integer
 from quorate.kv.values import Growing, String, wrong_type
 from quorate.kv.work import COPIED_PER_STEP
-from quorate.slices import in_parts
+from quorate.slices import in_parts, pause_point
 
 STRINGS = Family("string", "Strings")
 
@@ -38,30 +38,36 @@ def string_in(call: Call, key: bytes) -> String | None:
     raise wrong_type()
 
 
+def _pause_at(number: int) -> None:
+    """Pauses a loop over keys now and then. For a few keys it is cheaper than `in_parts`."""
+    if number % KEYS_PER_PART == KEYS_PER_PART - 1:
+        pause_point()
+
+
 def strings_in(call: Call, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
     """Returns the string in each key, or None. Another type is an error if `is_strict`."""
     call.spend_from_level_7(LOOKUP_STEPS * len(keys))
     strings: list[String | None] = []
-    for part in in_parts(keys, KEYS_PER_PART):
-        for key in part:
-            value = call.database.get(key)
-            if value is None or isinstance(value, String):
-                strings.append(value)
-            elif is_strict:
-                raise wrong_type()
-            else:
-                call.spend_from_level_7(UNPACK_STEPS)
-                strings.append(None)
+    for number, key in enumerate(keys):
+        _pause_at(number)
+        value = call.database.get(key)
+        if value is None or isinstance(value, String):
+            strings.append(value)
+        elif is_strict:
+            raise wrong_type()
+        else:
+            call.spend_from_level_7(UNPACK_STEPS)
+            strings.append(None)
     return strings
 
 
 def length_of(strings: Sequence[String | None]) -> int:
     """Returns how many bytes these strings have together."""
     length = 0
-    for part in in_parts(strings):
-        for string in part:
-            if string is not None:
-                length += len(string)
+    for number, string in enumerate(strings):
+        _pause_at(number)
+        if string is not None:
+            length += len(string)
     return length
 
 
@@ -71,8 +77,9 @@ def as_reply(call: Call, strings: list[String | None]) -> list[bytes | None]:
     call.check_reply(length)
     call.spend_from_level_7(length // COPIED_PER_STEP)
     reply: list[bytes | None] = []
-    for part in in_parts(strings, KEYS_PER_PART):
-        reply += [None if string is None else frozen(string) for string in part]
+    for number, string in enumerate(strings):
+        _pause_at(number)
+        reply.append(string if string is None or type(string) is bytes else copy_string(string))
     return reply
 
 
@@ -200,19 +207,19 @@ def _deadline(options: Options, now_ms: int, command: str) -> int | None:
     "Sets several keys at one instant. Answers OK.",
 )
 def mset(call: Call, *pairs: bytes) -> Reply:
-    database, positions = call.database, range(0, len(pairs), 2)
-    call.spend_from_level_7(CHANGE_STEPS * len(positions))
-    size = 0
-    for part in in_parts(positions):
-        for at in part:
-            if len(pairs[at + 1]) > call.keyspace.max_value_bytes:
-                raise call.keyspace.too_long()
-            size += KEY_BYTES + len(pairs[at]) + len(pairs[at + 1])
+    database, count, size = call.database, len(pairs) // 2, 0
+    call.spend_from_level_7(CHANGE_STEPS * count)
+    for number in range(count):
+        _pause_at(number)
+        key, value = pairs[2 * number], pairs[2 * number + 1]
+        if len(value) > call.keyspace.max_value_bytes:
+            raise call.keyspace.too_long()
+        size += KEY_BYTES + len(key) + len(value)
     if call.counts_all_work and not call.keyspace.has_room_for(size):
         call.check_growth(size - _size_of_distinct(call, pairs[::2]))
-    for part in in_parts(positions, KEYS_PER_PART):
-        for at in part:
-            database.set(pairs[at], pairs[at + 1])
+    for number in range(count):
+        _pause_at(number)
+        database.set(pairs[2 * number], pairs[2 * number + 1])
     return OK
 
 
