@@ -10,7 +10,7 @@ be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for one 
 
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from quorate.kv.arguments import (
     DATES,
@@ -42,6 +42,14 @@ def parse_integer(argument: bytes) -> int:
 def is_integer(word: bytes) -> bool:
     """Whether `parse_integer` accepts a word."""
     return _is_integer(word) is not None and -MAX_INTEGER - 1 <= int(word) <= MAX_INTEGER
+
+
+def _arguments(words: list[bytes], end: int) -> list[bytes | int]:
+    """Returns the words between the name and `end`. There may be a million: it copies them once."""
+    arguments = cast("list[bytes | int]", words[1:end])
+    if end > PART_ITEMS:
+        pause_point()
+    return arguments
 
 
 class _Option(NamedTuple):
@@ -130,23 +138,22 @@ class Syntax:
         """
         given = len(words)
         if given == self.plain_length:
-            return [*words[1:]], {}
+            return _arguments(words, given), {}
         self.check_length(words)
         if self._is_raw:
-            return [*words[1:]], {}
+            return _arguments(words, given), {}
         if self._step:
             if (given - self._fixed) % self._step:
                 raise self._wrong_number
         elif not self._options and given > self._longest:
             raise self._wrong_number
-        arguments: list[bytes | int] = [*words]
         options: Options = {}
         if self._options and given > self._fixed:
             options = self._parse_options(words[self._fixed :])
-            del arguments[self._fixed :]
+            given = self._fixed
+        arguments = _arguments(words, given)
         for position in self._integers:
-            arguments[position] = parse_integer(words[position])
-        del arguments[0]
+            arguments[position - 1] = parse_integer(words[position])
         return arguments, options
 
     def keys_of(self, words: list[bytes]) -> list[bytes]:
