@@ -142,6 +142,11 @@ def test_the_status_of_each_node(cluster):
             "election_timeout_ms": 500,
             "level": LATEST,
             "latest_level": LATEST,
+            "draft_level": LATEST,
+            "draft": LEVELS.draft,
+            "memory_bytes": 0,
+            "data_bytes": 124,
+            "max_memory": 0,
         }
 
 
@@ -223,6 +228,7 @@ def test_info_matches_status(cluster, words):
             "used_memory_human": "0.00M",
             "used_memory_rss": "0",
             "used_memory_dataset": "244",
+            "total_system_memory": "0",
             "maxmemory": "0",
             "maxmemory_policy": "noeviction",
         },

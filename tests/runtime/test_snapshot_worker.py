@@ -12,6 +12,7 @@ from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.runtime.snapshot_worker import (
     FULL_DISK_PERIOD_S,
+    BYTES_AT_A_TIME,
     SECTIONS_AT_A_TIME,
     SnapshotWorker,
 )
@@ -174,6 +175,14 @@ async def test_sections_are_read_in_groups(new_store):
         assert first == ("sections", *sections[:SECTIONS_AT_A_TIME])
         assert second == ("sections", *sections[SECTIONS_AT_A_TIME:-1])
         assert third == ("sections", sections[-1])
+
+
+async def test_a_long_section_ends_its_group(new_store):
+    with Working(new_store()) as working:
+        sections = [b"before", b"x" + bytes(BYTES_AT_A_TIME + 1000), b"behind"]
+        working.worker.write(part(7, *sections))
+        await working.reports.get()
+        assert await working.restored() == [("sections", *sections[:2]), ("sections", b"behind")]
 
 
 async def test_a_restoration_can_be_stopped(new_store):

@@ -48,6 +48,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     max_connections: int | None = None
     max_key_bytes: int | None = None
     max_value_bytes: int | None = None
+    max_spool_bytes: int | str | None = None
     memory: int | str | None = None
     maxmemory: int | str | None = None
     max_raft_state: int | str | None = None

@@ -244,6 +244,15 @@ _STOP_MARGIN_S = 6.0
     "cluster has level 1.",
 )
 @click.option(
+    "--max-spool-bytes",
+    metavar="SIZE",
+    type=Size(),
+    default=f"{_LIMITS.node_spool_bytes // 2**30}GiB",
+    envvar="QUORATE_MAX_SPOOL_BYTES",
+    help="Disk for the input of clients that send a pipeline without reading its replies; 0 for "
+    "none.",
+)
+@click.option(
     "--memory",
     metavar="SIZE",
     type=Size(),

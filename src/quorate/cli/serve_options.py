@@ -76,6 +76,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     max_connections: int
     max_key_bytes: int
     max_value_bytes: int
+    max_spool_bytes: int
     memory: int | None
     maxmemory: int | None
     max_raft_state: int
@@ -150,6 +151,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 max_key_bytes=options.max_key_bytes,
                 max_value_bytes=min(options.max_value_bytes, DEFAULT_MAX_VALUE_BYTES),
                 max_large_value_bytes=options.max_value_bytes,
+                node_spool_bytes=options.max_spool_bytes,
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
             levels=PREVIEW_LEVELS if options.preview_level else LEVELS,

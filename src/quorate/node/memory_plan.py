@@ -18,8 +18,8 @@ _AMPLE_BYTES = 1024 * MIB
 """What log and buffers take when all of them have their usual limits."""
 _LARGEST_REPLY_BYTES = 512 * MIB
 _CONNECTION_BYTES = 10_000
-_ARGUMENT_BYTES = 50
-"""What a short argument of a request takes in each of its copies."""
+_ARGUMENT_BYTES = 112
+"""What a short argument of a request takes in its two copies."""
 
 
 class MemoryPlan:
@@ -44,8 +44,8 @@ class MemoryPlan:
 
     @property
     def value_bytes(self) -> int:
-        """The longest argument of a request."""
-        return self._shared // 16
+        """The longest argument of a request. A busy leader holds up to 15 copies of such values."""
+        return self._shared // 28
 
     @property
     def connections(self) -> int:
@@ -60,6 +60,7 @@ class MemoryPlan:
         """Returns the settings with those limits adjusted for which `serve` has no option."""
         raft, replica, snapshots = settings.raft, settings.replica, settings.snapshots
         buffer = self._shared // 32
+        uncommitted = self.value_bytes * 5 // 2  # each of three nodes may propose the longest value
         longest_logs = self._shared // 8 // max(1, snapshots.max_raft_state)
         return replace(
             settings,
@@ -72,7 +73,7 @@ class MemoryPlan:
             ),
             replica=replace(
                 replica,
-                max_uncommitted_bytes=min(replica.max_uncommitted_bytes, 2 * buffer),
+                max_uncommitted_bytes=min(replica.max_uncommitted_bytes, uncommitted),
                 max_forwarded_bytes=min(replica.max_forwarded_bytes, buffer),
             ),
             snapshots=replace(
@@ -85,14 +86,17 @@ class MemoryPlan:
 
     def _fit_limits(self, limits: NodeLimits, buffer: int) -> NodeLimits:
         large = limits.large_request
+        arguments = self._shared // 8 // _ARGUMENT_BYTES
         request_bytes = max(self.value_bytes, limits.max_large_value_bytes) + MIB
         return replace(
             limits,
             large_request=replace(
                 large,
                 max_request_bytes=min(large.max_request_bytes, request_bytes),
-                max_arguments=min(large.max_arguments, self.value_bytes // _ARGUMENT_BYTES),
+                max_arguments=min(large.max_arguments, arguments),
             ),
+            max_arguments=min(limits.max_arguments, arguments),
+            transaction_bytes=min(limits.transaction_bytes, self._shared // 4),
             max_reply_bytes=min(_LARGEST_REPLY_BYTES, self._shared // 5),
             connection_pending_bytes=min(limits.connection_pending_bytes, buffer // 2),
             node_pending_bytes=min(limits.node_pending_bytes, buffer),

@@ -26,6 +26,8 @@ from quorate.storage.snapshots import (
 
 SECTIONS_AT_A_TIME = 8
 """Sections of a snapshot that are read and restored together; each has about 64 KiB."""
+BYTES_AT_A_TIME = 1024 * 1024
+"""No further section is read with these: one with a long value is as long as that."""
 FULL_DISK_PERIOD_S = 10.0
 """The leader repeats a snapshot that finds no room: that is logged once in this time."""
 
@@ -54,6 +56,15 @@ class SnapshotListener(Protocol):
         Returns:
             Whether to read further sections.
         """
+
+
+def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
+    some: list[bytes] = []
+    for section in islice(sections, SECTIONS_AT_A_TIME):
+        some.append(section)
+        if sum(map(len, some)) >= BYTES_AT_A_TIME:
+            break
+    return some
 
 
 class SnapshotWorker:
@@ -156,7 +167,7 @@ class SnapshotWorker:
     def _read_sections(self, restoration: int, sections: Iterator[bytes]) -> None:
         if restoration == self._restorations:
             self._thread.do(
-                lambda: list(islice(sections, SECTIONS_AT_A_TIME)),
+                partial(_next_sections, sections),
                 partial(self._report_sections, restoration, sections),
             )
 

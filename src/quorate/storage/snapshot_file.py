@@ -20,13 +20,23 @@ from quorate.codec.snapshot import (
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.disk import File, Readable
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
-from quorate.storage.frames import Damage, Frame, encode_frame, frame_offset, read_frame
+from quorate.storage.frames import (
+    HEADER_SIZE,
+    Damage,
+    Frame,
+    encode_frame,
+    encode_large_frame,
+    frame_offset,
+    read_frame,
+)
 
 FORMAT_VERSION = 1
 """The version of the format of snapshot files, in each one's header."""
 SYNC_BYTES = 4 * 1024 * 1024
 """A snapshot is synced each time this many bytes were written, so that no sync takes long: neither
 its last one nor, on many file systems, a sync of the log meanwhile."""
+_LARGE_SECTION_BYTES = 1024 * 1024
+"""A longer section is written without a copy: it may hold most of the data, as one value."""
 
 
 class PacedFile:
@@ -72,17 +82,28 @@ class SnapshotWriter:
             self._add(section)
         if is_last:
             self._add(encode_snapshot_record(SnapshotEnd(self._frames - 1, self._checksum)))
-        self._file.append(b"".join(self._unwritten))
-        self._unwritten.clear()
+        self._flush()
         if is_last:
             self._file.sync()
+
+    def _flush(self) -> None:
+        self._file.append(b"".join(self._unwritten))
+        self._unwritten.clear()
 
     def _add(self, contents: bytes) -> None:
         offset = frame_offset(self._end)
         self._frames += 1
-        frame = encode_frame(contents, sequence=self._frames, offset=offset)
-        self._unwritten += (bytes(offset - self._end), frame)
-        self._end = offset + len(frame)
+        self._unwritten.append(bytes(offset - self._end))
+        if len(contents) > _LARGE_SECTION_BYTES:
+            header, _, _ = encode_large_frame(
+                b"", contents, b"", sequence=self._frames, offset=offset
+            )
+            self._unwritten.append(header)
+            self._flush()
+            self._file.append(contents)
+        else:
+            self._unwritten.append(encode_frame(contents, sequence=self._frames, offset=offset))
+        self._end = offset + HEADER_SIZE + len(contents)
         self._checksum = crc32c.extend(self._checksum, contents)
 
 

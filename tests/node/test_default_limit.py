@@ -1,0 +1,93 @@
+"""The `maxmemory` that a cluster gets without `CONFIG SET`."""
+
+import msgspec
+import pytest
+from tests.node.cluster import SECOND, Cluster
+
+from quorate.wire.announcement import PREVIEW_LEVELS, Levels
+
+MIB = 2**20
+SMALL, LARGE = 160 * MIB, 1024 * MIB
+SAFE_FOR_SMALL, SAFE_FOR_LARGE = 22 * MIB, 195 * MIB
+ALL_LARGE = {1: LARGE, 2: LARGE, 3: LARGE}
+
+
+def limits(cluster):
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    return {server.node.status().max_memory for server in cluster.up}
+
+
+def ask(cluster, *words):
+    client = cluster.run_until_led().connect()
+    client.send(*words)
+    cluster.run(SECOND)
+    (reply,) = client.take_replies()
+    return reply
+
+
+def restart_all(cluster, **settings):
+    cluster.node_settings = msgspec.structs.replace(cluster.node_settings, **settings)
+    servers = cluster.up
+    for server in servers:
+        cluster.crash(server)
+    for server in servers:
+        cluster.restart(server)
+
+
+@pytest.mark.parametrize("small", [1, 2, 3])
+def test_a_new_cluster_gets_what_its_smallest_voter_survives(small):
+    assert limits(Cluster(memories={**ALL_LARGE, small: SMALL})) == {SAFE_FOR_SMALL}
+
+
+def test_nodes_that_do_not_know_their_memory_propose_nothing():
+    assert limits(Cluster()) == {0}
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_the_limit_comes_before_a_write_that_has_waited_for_the_first_leader(node):
+    cluster = Cluster(memories=dict.fromkeys((1, 2, 3), SMALL))
+    client = cluster[node].connect()
+    client.send("SETRANGE", "k", 2 * SAFE_FOR_SMALL, "x")
+    cluster.run(2 * SECOND)
+    (reply,) = client.take_replies()
+    assert str(reply).startswith("OOM")
+
+
+def test_a_founder_that_starts_late_lowers_the_limit():
+    cluster = Cluster(memories={**ALL_LARGE, 3: SMALL})
+    cluster.crash(cluster[3])
+    restart_all(cluster)
+    assert ask(cluster, "SET", "k", "v") == b"OK"
+    assert limits(cluster) == {SAFE_FOR_LARGE}
+    cluster.restart(cluster[3])
+    assert limits(cluster) == {SAFE_FOR_SMALL}
+
+
+def test_nodes_that_come_back_with_less_memory_change_nothing():
+    cluster = Cluster(memories=ALL_LARGE)
+    assert limits(cluster) == {SAFE_FOR_LARGE}
+    cluster.memories = dict.fromkeys((1, 2, 3), SMALL)
+    restart_all(cluster)
+    assert limits(cluster) == {SAFE_FOR_LARGE}
+
+
+def test_an_upgraded_cluster_gets_no_limit():
+    cluster = Cluster(memories=ALL_LARGE, levels=Levels(1, 6))
+    assert ask(cluster, "SET", "k", "v") == b"OK"
+    restart_all(cluster, levels=PREVIEW_LEVELS)
+    cluster.run_until_led().node.level.raise_to_latest(cluster.now, leader_address=None)
+    assert limits(cluster) == {0}
+    assert cluster.leader.node.state.level == PREVIEW_LEVELS.highest
+
+
+@pytest.mark.parametrize("chosen", [0, 5 * MIB])
+def test_the_option_overrides_the_default_and_config_set_overrides_both(chosen):
+    cluster = Cluster(memories=ALL_LARGE)
+    restart_all(cluster, max_memory=chosen)
+    assert limits(cluster) == {chosen}
+    restart_all(cluster, max_memory=7 * MIB)
+    assert limits(cluster) == {7 * MIB}
+    assert ask(cluster, "CONFIG", "SET", "maxmemory", chosen) == b"OK"
+    restart_all(cluster)
+    assert limits(cluster) == {chosen}
