@@ -238,6 +238,21 @@ def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
     assert peak_of(rotate) < 200_000
 
 
+@pytest.mark.parametrize("count", [40, 300])
+@pytest.mark.parametrize("key", [b"h", b"e", b"s", b"z"])
+def test_a_recording_counts_each_old_member_that_it_keeps_once(key, count):
+    value = values(count, 0)[key].copy()
+    size, old = value.size, value.get(b"m1")
+    value.begin_recording()
+    value.pop(b"m1")
+    kept = value.kept_bytes
+    assert 0.9 * (size - value.size) < kept <= size - value.size
+    for member in (b"m1", b"new"):
+        value.set(member, old)
+        value.pop(member)
+    assert value.kept_bytes == kept
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("write", "read"),

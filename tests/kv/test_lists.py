@@ -110,8 +110,9 @@ def test_an_element_that_is_too_long_changes_nothing(line):
     assert server.read("LRANGE", "a", 0, -1) == [b"x"]
 
 
-def test_no_element_is_lost_with_a_reply_that_is_too_large():
-    server = with_list(bytes(17 * 2**20))
+@pytest.mark.parametrize(("level", "length_mib"), [(6, 17), (7, 33)])
+def test_no_element_is_lost_with_a_reply_that_is_too_large(level, length_mib):
+    server = with_list(bytes(length_mib * 2**20), level=level)
     lines = ["LINDEX a 0", "LPOP a", "RPOP a 1", "LMPOP 1 a LEFT", "RPOPLPUSH a b", "LRANGE a 0 0"]
     _, *refused = server.transact(*map(str.split, lines))
     assert all("reply exceeds" in reply.text for reply in refused)

@@ -24,6 +24,13 @@ def test_sorting_in_parts_needs_no_key(items):
     assert sorted_in_parts(items) == sorted(items)
 
 
+def test_long_strings_are_sorted_in_shorter_runs():
+    items = random.Random(0).choices(range(500), k=2_000)
+    result, pauses = run_in_slices(lambda: sorted_in_parts(items, item_bytes=10**6))
+    assert result == sorted(items)
+    assert pauses > 30
+
+
 @pytest.mark.parametrize("long", [0, 1, 20])
 def test_long_strings_make_short_parts_that_keep_pairs_together(long):
     strings = [b"a"] * 1_001 + [bytes(400_000)] * long + [b"b"] * 1_001

@@ -135,9 +135,11 @@ def test_long_replies_are_refused(line):
     assert "reply exceeds" in server.machine.query(query).text
 
 
-def test_pop_with_a_refused_reply_removes_nothing():
-    server = with_set([bytes(1024 * 1024)])
-    _, refused, left = server.transact(("SRANDMEMBER", "s", -32), ("SPOP", "s"), ("SCARD", "s"))
+@pytest.mark.parametrize(("level", "limit_mib"), [(6, 32), (7, 64)])
+def test_pop_with_a_refused_reply_removes_nothing(level, limit_mib):
+    server = with_set([bytes(2**20 - 100)], level=level)
+    fill = ("SRANDMEMBER", "s", -limit_mib)
+    _, refused, left = server.transact(fill, ("SPOP", "s"), ("SCARD", "s"))
     assert "reply exceeds" in refused.text
     assert left == 1
 

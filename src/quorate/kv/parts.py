@@ -9,7 +9,10 @@ from quorate.slices import PART_ITEMS, in_parts, pause_point
 ItemT = TypeVar("ItemT")
 
 _SORTED_AT_ONCE: Final = 8_192
-_SAMPLE_DISTANCE: Final = 64
+_LEAST_SORTED_AT_ONCE: Final = 64
+_SORTED_BYTES: Final = 4 * 1024 * 1024
+_LEAST_SAMPLES: Final = 16
+_MAX_SAMPLE_DISTANCE: Final = 64
 _PART_STRINGS: Final = 512
 PART_STRING_BYTES: Final = 1024 * 1024
 """To hash or copy this many takes about a millisecond."""
@@ -42,22 +45,25 @@ def release(items: list[Any], size: int = PART_ITEMS) -> None:
 
 
 def sorted_in_parts(
-    items: Sequence[ItemT], key: Callable[[ItemT], Any] | None = None
+    items: Sequence[ItemT], key: Callable[[ItemT], Any] | None = None, *, item_bytes: int = 0
 ) -> list[ItemT]:
     """Returns what `sorted` returns. `key` is called several times for an item: keep it cheap.
 
     Runs are sorted one by one. A sample of them gives bounds that cut all runs into pieces, and
     the pieces between two bounds are merged (Shi and Schaeffer, sorting by regular sampling).
+    Runs are shorter for long strings, of which `item_bytes` is the mean length.
     """
     order: Any = key
-    if len(items) <= _SORTED_AT_ONCE:
+    size = min(_SORTED_AT_ONCE, max(_LEAST_SORTED_AT_ONCE, _SORTED_BYTES // (item_bytes + 1)))
+    if len(items) <= size:
         return sorted(items, key=order)
-    runs = [sorted(part, key=order) for part in in_parts(items, _SORTED_AT_ONCE)]
+    runs = [sorted(part, key=order) for part in in_parts(items, size)]
+    distance = min(_MAX_SAMPLE_DISTANCE, size // _LEAST_SAMPLES)
     sample: list[Any] = []
     for run in runs:
         pause_point()
-        sample += run[::_SAMPLE_DISTANCE]
-    bounds = sorted_in_parts(sample, key)[:: _SORTED_AT_ONCE // _SAMPLE_DISTANCE]
+        sample += run[::distance]
+    bounds = sorted_in_parts(sample, key, item_bytes=item_bytes)[:: size // distance]
     if key is not None:
         bounds = [key(bound) for bound in bounds]
     result: list[ItemT] = []

@@ -10,6 +10,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from quorate.kv.collection import total_length
 from quorate.kv.keyed import Keyed
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 from quorate.kv.sorted_order import Order
@@ -44,7 +45,7 @@ def entries_in(scores: Keyed[float]) -> list[bytes]:
 
 
 def _in_order(entries: list[bytes]) -> list[bytes]:
-    ordered = sorted_in_parts(entries)
+    ordered = sorted_in_parts(entries, item_bytes=total_length(entries) // (len(entries) or 1))
     release(entries)
     return ordered
 
