@@ -24,7 +24,7 @@ HASHED_PER_STEP: Final = 256
 _ORDER_STEPS: Final = 3
 _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
-_DRAWS_PER_SORT: Final = 8
+_DRAWS_PER_SORT: Final = 12
 """A sorted bucket stays so. From level 7 on, a draw pays only this share of sorting one."""
 _CHANGED_PER_STEP: Final = 64
 """Bytes of members that are added or removed: they are hashed several times, copied, compared."""
