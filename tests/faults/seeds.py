@@ -41,6 +41,7 @@ SEEDS = {
     "upgrade/time_stands_still_in_elections": 2,
     "upgrade/watch_misses_a_change": 2,
     "upgrade/half_a_transaction_after_a_crash": 3,
+    "slices/snapshot_of_an_open_entry": 2,
     "swarm/old_snapshot_removed_too_early": 6,
     "swarm/nothing_synced": 4,
     "swarm/directory_not_synced": 4,

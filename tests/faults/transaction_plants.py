@@ -76,14 +76,18 @@ def half_a_transaction_after_an_election(patches):
 
 
 def read_enters_an_open_entry(patches):
-    """Quick reads do not wait for a transaction that has paused. They leave its `Call` alone."""
-    answer = ReadQueue.answer
+    """An entry that has paused counts as applied, and quick reads see a part of a transaction."""
+    answer, take_reports = ReadQueue.answer, Replica.take_reports
+
+    def take_early_reports(self, now):
+        reports = take_reports(self, now)
+        return reports + self._reads.take_ready(self.state.last_applied + self.state.is_entry_open)
 
     def answer_at_once(self, slot, now):
         state = self._replica.state
         if slot.read.may_take_long or not state.is_entry_open:
             return answer(self, slot, now)
-        machine = copy.copy(state.machine)
+        machine = copy.copy(state.machine)  # with another `Call`, so that the entry is not harmed
         machine._call = Call(machine._keyspace)
         machine._call.index, machine._call.level = state.last_applied, state.level
         reply = slot.read.reply(machine.query(slot.read.query))
@@ -91,6 +95,7 @@ def read_enters_an_open_entry(patches):
         return True
 
     patches.setattr(ReadQueue, "answer", answer_at_once)
+    patches.setattr(Replica, "take_reports", take_early_reports)
 
 
 def snapshot_of_an_open_entry(patches):

@@ -11,8 +11,8 @@ from quorate.raft.messages import InstallSnapshot
 from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.runtime.snapshot_worker import (
-    FULL_DISK_PERIOD_S,
     BYTES_AT_A_TIME,
+    FULL_DISK_PERIOD_S,
     SECTIONS_AT_A_TIME,
     SnapshotWorker,
 )

@@ -1,9 +1,9 @@
-"""What scripts leave for the node that has run them. No entry depends on it."""
+"""What scripts and long commands leave for the node that has run them. No entry depends on it."""
 
 from collections import OrderedDict
 from typing import Final
 
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS
+from quorate.kv.work import ENTRY_STEPS
 
 MAX_ESTIMATES: Final = 4_096
 MAX_LOG_LINES: Final = 100
@@ -17,7 +17,8 @@ class ScriptNotes:
     """Estimates of work, and lines for the log.
 
     Attributes:
-        estimates: the steps that the next run may take, by `scripts.cost_key`; read-only.
+        estimates: the steps that the next run may take, by `scripts.cost_key` or
+            `Command.cost_key`; read-only.
         log_lines: of `redis.log`, until the node removes them.
     """
 
@@ -27,7 +28,7 @@ class ScriptNotes:
 
     def add_run(self, cost_key: int, steps: int) -> None:
         """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
-        before = self.estimates.pop(cost_key, MAX_SCRIPT_STEPS // _DECAY)
+        before = self.estimates.pop(cost_key, ENTRY_STEPS // _DECAY)
         self.estimates[cost_key] = max(steps, before - before // _DECAY)
         if len(self.estimates) > MAX_ESTIMATES:
             self.estimates.popitem(last=False)

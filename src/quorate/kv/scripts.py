@@ -34,8 +34,6 @@ _HASHED_PER_STEP: Final = 32
 _LOOKUP_STEPS: Final = 5
 _COMPILE_STEPS: Final = 500
 _MOST_STEPS_PER_BYTE: Final = 64
-_RUNNING: Final = frozenset({b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"})
-_NEVER_ESTIMATED: Final = -1
 _WORD_BYTES: Final = 32
 _SMALL_CALL_BYTES: Final = 1024
 
@@ -48,18 +46,6 @@ def cost_key(name: bytes, words: Sequence[bytes]) -> int:
     """
     size = sum(map(len, words)) + _WORD_BYTES * len(words)
     return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
-
-
-def cost_keys(calls: list[tuple[int, list[bytes]]]) -> tuple[int, ...]:
-    """Returns the `cost_key` of each call that runs or compiles a script."""
-    keys: list[int] = []
-    for _, words in calls:
-        name = words[0]
-        if name in _RUNNING:
-            keys.append(cost_key(words[1], words[3:]))
-        elif name == b"FUNCTION" or (name == b"SCRIPT" and words[1].upper() == b"LOAD"):
-            keys.append(_NEVER_ESTIMATED)
-    return tuple(keys)
 
 
 def split_keys(count: int, words: tuple[bytes, ...]) -> tuple[list[bytes], list[bytes]]:

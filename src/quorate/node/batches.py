@@ -21,7 +21,7 @@ from quorate.node.connection_state import ConnectionState
 from quorate.node.encoded_calls import length_of_reply
 from quorate.node.request_sizes import longest_word
 from quorate.node.requests import Call, Write
-from quorate.node.script_pace import ScriptPace
+from quorate.node.slow_writes import SlowWrites
 from quorate.wire.resp_reply import encode_error
 
 MAX_BATCH_COMMANDS = 1024
@@ -39,7 +39,7 @@ def parse_batch(
     state: ConnectionState,
     parser: Parser,
     check: Callable[[Command, Arguments], None],
-    pace: ScriptPace,
+    slow_writes: SlowWrites,
 ) -> Call:
     """Returns the call for a batch.
 
@@ -49,7 +49,7 @@ def parse_batch(
         state: of the connection.
         parser: of the gateway.
         check: raises `CommandError` if the user may not make a call.
-        pace: the batch ends before a script that should not share its entry with earlier ones.
+        slow_writes: the batch ends before a write that should not share its entry.
 
     Raises:
         CommandError: the batch itself is wrong.
@@ -61,7 +61,7 @@ def parse_batch(
     commands: list[bytes] = []
     errors: dict[int, bytes] = {}
     answering: list[tuple[int, Arguments]] = []  # may have long replies
-    scripts: tuple[int, ...] = ()
+    cost_keys: tuple[int, ...] = ()
     for call in calls_of(words):
         try:
             command = find_batched(call, parser.level)
@@ -73,9 +73,10 @@ def parse_batch(
             commands.append(b"")
             continue
         if isinstance(request, Write):
-            if scripts and request.scripts and not pace.are_quick(scripts + request.scripts):
+            keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
+            if cost_keys and keys and not slow_writes.are_quick(cost_keys + keys):
                 break
-            scripts += request.scripts
+            cost_keys += keys
             commands.append(request.command)
             if request.returned is not None:
                 answering.append((database, [b"MGET", *request.returned.words[1:]]))
@@ -83,7 +84,7 @@ def parse_batch(
             commands.append(encode_request(Request(database, state.user, call)))
             answering.append((database, call))
     submission = Submission(session, seq - 1, seq, tuple(commands), owner)
-    return Call(submission, length_of_reply(answering), scripts=scripts, batch_errors=errors)
+    return Call(submission, length_of_reply(answering), cost_keys=cost_keys, batch_errors=errors)
 
 
 def find_batched(call: Arguments, level: int) -> Command:

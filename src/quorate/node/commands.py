@@ -19,7 +19,6 @@ from quorate.kv.keys import INTERNAL
 from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query, read
 from quorate.kv.requests import Transaction, Watched, encode_request
-from quorate.kv.scripts import cost_keys
 from quorate.kv.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.users import DEFAULT_ID, USERS_LEVEL
@@ -37,7 +36,7 @@ from quorate.node.encoded_calls import (
 from quorate.node.limits import NodeLimits
 from quorate.node.missing_commands import BLOCKING_COMMANDS
 from quorate.node.request_sizes import PART_WORDS, longest_word, pending_bytes
-from quorate.node.requests import Call, Question, Read, Request, Write, printable
+from quorate.node.requests import Call, Question, Read, Request, Write, cost_keys_of, printable
 from quorate.node.transactions import MANY_READ_WORDS
 from quorate.slices import in_parts, pause_point
 from quorate.wire.resp_limits import (
@@ -346,10 +345,11 @@ class Parser:
             if command.is_write:
                 encoded = _encode_write(command, words, database, state.user)
                 if command.is_scripting:
-                    return Write(encoded, None, cost_keys([(database, words)]))
+                    return Write(encoded, None, cost_keys_of(command, words))
                 if is_plain and command.value_option != ALWAYS and not command.may_take_long:
                     return Write(encoded)
-                return Write(encoded, _length_of_returned(command, words, database))
+                returned = _length_of_returned(command, words, database)
+                return Write(encoded, returned, cost_keys_of(command, words))
             query = Query(command, words, database, self._max_reply_bytes, state.user)
             return Read(query, may_take_long=command.may_take_long or len(words) > MANY_READ_WORDS)
         return self._parse_other(command, words, state, size)
@@ -538,12 +538,12 @@ class Parser:
         if command.name == "quorate.exec":
             command.syntax.check_length(write)
             whole = self._transaction(write, state)
-            encoded, returned, scripts = whole.command, whole.returned, whole.scripts
+            encoded, returned, cost_keys = whole.command, whole.returned, whole.cost_keys
         elif command.is_write:
             self._check(command, write, size)
             encoded = _encode_write(command, write, database, state.user)
             returned = _length_of_returned(command, write, database)
-            scripts = cost_keys([(database, write)]) if command.is_scripting else ()
+            cost_keys = cost_keys_of(command, write)
         else:
             raise CommandError(f"ONCE takes a write command; '{printable(words[4])}' is none")
         if seq <= acked and self.level >= USERS_LEVEL:
@@ -553,7 +553,7 @@ class Parser:
             submission,
             returned,
             state.login is not None and state.login.user == DEFAULT_ID,
-            scripts=scripts,
+            cost_keys=cost_keys,
         )
 
     def _ask(self, words: Arguments, state: ConnectionState) -> Question:

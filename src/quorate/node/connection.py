@@ -157,7 +157,7 @@ class Connection:
         is_incomplete: whether only the beginning of a request has arrived.
         awaited: while this has no reply, later requests are not looked at.
         hold: while this is not 0, neither; see `holds`.
-        is_paced: whether the first request of the backlog waits in `script_pace`.
+        is_throttled: whether the first request of the backlog waits in `slow_writes`.
         received: how many requests have arrived.
         clearance: belongs to the guard.
         closing: no more requests are taken, and the connection ends when all are answered.
@@ -185,7 +185,7 @@ class Connection:
         "id",
         "is_gone",
         "is_incomplete",
-        "is_paced",
+        "is_throttled",
         "is_writable",
         "opened_at",
         "parser",
@@ -228,7 +228,7 @@ class Connection:
         self.is_incomplete = False
         self.awaited: Slot | None = None
         self.hold = 0
-        self.is_paced = False
+        self.is_throttled = False
         self.received = 0
         self.clearance = Clearance()
         self.closing = False
@@ -298,7 +298,7 @@ class Connection:
         """Whether something can be done for this client at once."""
         return (
             (bool(self.unread) and not self.is_full)
-            or (bool(self.backlog) and not self.is_paced and self.may_begin(self.backlog[0][0]))
+            or (bool(self.backlog) and not self.is_throttled and self.may_begin(self.backlog[0][0]))
             or (self.room > 0 and self.next_ready_read() is not None)
         )
 
@@ -334,7 +334,7 @@ class Connection:
         """Returns how many reads lead the backlog, and whether a write behind them may begin."""
         for count, (request, _) in enumerate(self.backlog):
             if not isinstance(request, Read):
-                is_plain = isinstance(request, Write) and not request.scripts
+                is_plain = isinstance(request, Write) and not request.cost_keys
                 return count, is_plain and self.may_begin(request)
         return len(self.backlog), False
 

@@ -197,7 +197,7 @@ class Dispatcher:
                 return
         elif request is None and command.name == "quorate.batch":
             check = partial(self._guard.check, connection, now=now)
-            request = parse_batch(arguments, state, self._parser, check, self._pending.script_pace)
+            request = parse_batch(arguments, state, self._parser, check, self._pending.slow_writes)
         if request is not None:
             self._add(connection, command, arguments, request, size=size, now=now)
         else:

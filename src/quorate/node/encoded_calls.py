@@ -13,10 +13,9 @@ from quorate.kv.definition import Command
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.requests import Request, Transaction, Watched, encode_request
-from quorate.kv.scripts import cost_keys
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.request_sizes import PART_WORDS
-from quorate.node.requests import Write
+from quorate.node.requests import Write, cost_keys_of
 from quorate.slices import in_parts
 
 MOVING_WRITES: Final = frozenset({"lmove", "rpoplpush"})
@@ -25,6 +24,9 @@ READING_WRITES: Final = frozenset({"georadius", "georadiusbymember", "sort"})
 
 MAX_MEASURED_KEYS: Final = 10_000
 """Further keys are left out of the estimate of a reply. Few such requests are pending at a time."""
+
+_MAX_COST_KEYS: Final = 256
+"""This many calls that may take long are a slow write anyway."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 
@@ -39,7 +41,7 @@ class EncodedCalls:
     def __init__(self) -> None:
         self.count = 0
         self._encoded = bytearray()
-        self._scripts: list[int] = []
+        self._cost_keys: list[int] = []
         self._answered: dict[int, list[bytes]] = {}  # keys by database, the first call's first
         self._answered_count = 0
         self._answered_bytes = 0
@@ -51,7 +53,7 @@ class EncodedCalls:
     @property
     def kept_bytes(self) -> int:
         """About how much memory all this takes."""
-        return len(self._encoded) + self._answered_bytes + 48 * len(self._scripts)
+        return len(self._encoded) + self._answered_bytes
 
     def add(self, database: int, words: list[bytes]) -> None:
         """Adds a call that was checked."""
@@ -62,8 +64,8 @@ class EncodedCalls:
             self._encoded += _encoder.encode((database, []))[:-1]
             _append_words(self._encoded, words)
         command = TRANSACTED[words[0]]
-        if command.is_scripting:
-            self._scripts += cost_keys([(database, words)])
+        if len(self._cost_keys) < _MAX_COST_KEYS:
+            self._cost_keys += cost_keys_of(command, words)
         answered = self._answered.setdefault(database, [])
         if self._answered_count < MAX_MEASURED_KEYS:
             for key in _answered_keys(command, words):
@@ -76,7 +78,7 @@ class EncodedCalls:
         head = encode_request(Transaction(user, watched, []))[:-1]
         command = b"".join([head, _array_header(self.count), self._encoded])
         first = next(iter(self._answered), 0)
-        return Write(command, _length_of(first, self._answered.get(first)), tuple(self._scripts))
+        return Write(command, _length_of(first, self._answered.get(first)), tuple(self._cost_keys))
 
     def lengths_in_other_databases(self) -> list[Query]:
         """Returns what `Write.returned` is for the first database."""

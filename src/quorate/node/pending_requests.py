@@ -12,8 +12,11 @@ from collections import OrderedDict
 from itertools import count
 from typing import Final
 
+import msgspec
+
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+from quorate.kv.work import TOO_MUCH_WORK
 from quorate.node.calls import Calls, PendingCall
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection import Answers, Connection, Slot
@@ -23,8 +26,8 @@ from quorate.node.questions import Questions
 from quorate.node.reads_with_writes import ReadsWithWrites
 from quorate.node.records import PendingQuestion, PendingRead, PendingWrite
 from quorate.node.requests import Call, Question, Read, ReadBeforeWrite, Request, Write
-from quorate.node.results import NOT_EXECUTED, READ_UNAVAILABLE
-from quorate.node.script_pace import ScriptPace
+from quorate.node.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.slow_writes import SlowWrites
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
@@ -42,6 +45,7 @@ from quorate.wire.resp_reply import encode_reply
 
 MAX_JOINED_BYTES: Final = 64 * 1024
 """Writes of a connection that arrive together are submitted as one up to this size."""
+_TOO_MUCH_WORK: Final = TOO_MUCH_WORK.encode()
 
 
 PendingRequest = PendingWrite | PendingCall | PendingRead | PendingQuestion
@@ -60,7 +64,7 @@ class PendingRequests:
     Attributes:
         is_patient: whether requests do not time out while parts of large messages move between this
             node and others. So it is from level 2 on.
-        script_pace: read-only.
+        slow_writes: read-only.
     """
 
     def __init__(
@@ -78,7 +82,7 @@ class PendingRequests:
         self._memory = memory
         self._active = active
         self._calls = Calls(limits)
-        self.script_pace = ScriptPace(replica)
+        self.slow_writes = SlowWrites(replica)
         self._questions = Questions()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
@@ -125,6 +129,8 @@ class PendingRequests:
 
     def add(self, connection: Connection, request: Request, *, size: int, now: int) -> Slot:
         """Begins a request, or puts it into the backlog if it has to wait; returns its slot."""
+        if request.cost_keys and self.slow_writes.are_negligible(request.cost_keys):
+            request = msgspec.structs.replace(request, cost_keys=())
         before = self._joinable
         if before is not None and self._join(before, connection, request, size):
             return before.slot
@@ -132,7 +138,7 @@ class PendingRequests:
         if (
             not connection.backlog
             and connection.may_begin(request)
-            and (not request.scripts or self.script_pace.admit(slot, request.scripts))
+            and (not request.cost_keys or self.slow_writes.admit(slot, request.cost_keys))
         ):
             self._begin(request, slot)
         else:
@@ -157,7 +163,7 @@ class PendingRequests:
         slot = before.slot
         if (
             not isinstance(request, Write)
-            or request.scripts
+            or request.cost_keys
             or slot is not connection.last_slot
             or slot.is_muted != bool(connection.state.muted_requests)
             or slot.size + size > MAX_JOINED_BYTES
@@ -204,13 +210,13 @@ class PendingRequests:
                 request, slot = connection.backlog[0]
                 if not connection.may_begin(request):
                     return
-                if request.scripts and not self.script_pace.admit(slot, request.scripts):
+                if request.cost_keys and not self.slow_writes.admit(slot, request.cost_keys):
                     return
                 self._begin(*self._take_from_backlog(connection, now))
 
     def _begin_admitted(self, now: int) -> None:
-        """Begins the scripts that have waited for their turn."""
-        while admitted := self.script_pace.take_admitted():
+        """Begins the slow writes that have waited for their turn."""
+        while admitted := self.slow_writes.take_admitted():
             for slot in admitted:
                 self._begin(*self._take_from_backlog(slot.connection, now))
                 self.begin_backlog(slot.connection, now)
@@ -252,7 +258,7 @@ class PendingRequests:
         Returns:
             Whether there were new reads.
         """
-        if self.script_pace.waiting:
+        if self.slow_writes.waiting:
             self._begin_admitted(now)
         if self._needs_commit_index:
             # A write was answered by the leader, but this follower has not learnt yet that it is
@@ -346,10 +352,26 @@ class PendingRequests:
             for slot in settled:
                 if slot.reply and not slot.reply.startswith(b"-"):
                     slot.connection.served_at = self._busy_at
-        if self.script_pace.running:
+        if self.slow_writes.running:
             for slot in settled:
-                self.script_pace.remove(slot)
+                self.slow_writes.remove(slot)
+                reply = slot.reply
+                if reply and reply.startswith(b"-") and _TOO_MUCH_WORK in reply:
+                    self._refuse_slow_writes(slot.connection)
         return settled
+
+    def _refuse_slow_writes(self, connection: Connection) -> None:
+        """Refuses those in a backlog, after the ceiling: each could take seconds, and fail too."""
+        kept: list[tuple[Request, Slot]] = []
+        while connection.backlog:
+            request, _ = connection.backlog[0]
+            if request.cost_keys and not self.slow_writes.are_quick(request.cost_keys):
+                self._refuse_first_of_backlog(
+                    connection, write_refusal=BEHIND_TOO_MUCH_WORK, read_refusal=READ_UNAVAILABLE
+                )
+            else:
+                kept.append(connection.backlog.popleft())
+        connection.backlog.extend(kept)
 
     def write_settled(self, connection: Connection) -> None:
         """Sees that reads which ran with a write get their answers soon after it."""
@@ -359,7 +381,7 @@ class PendingRequests:
     def forget(self, connection: Connection) -> None:
         """Forgets the requests of a client that has disconnected, unless they are under way."""
         for slot in connection.slots_not_running():
-            self.script_pace.remove(slot)
+            self.slow_writes.remove(slot)
             self._memory.pending_bytes -= slot.size
             self._unanswered.pop(slot, None)
 
@@ -418,7 +440,7 @@ class PendingRequests:
 
         A request's time begins when it begins, so that a long pipeline gets the time that it takes.
         But when one request of a connection has timed out, those that have waited behind it for as
-        long are abandoned too, and so are the scripts that have waited for a script.
+        long are abandoned too, and so are the slow writes that have waited for it.
         """
         timeout_us = self._limits.command_timeout_us
         while self._unanswered:
@@ -432,8 +454,8 @@ class PendingRequests:
                 continue
             self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
             self._refuse_backlog(connection, arrived_by=now - timeout_us)
-            if slot in self.script_pace.running:
-                for waiting in [*self.script_pace.waiting]:
+            if slot in self.slow_writes.running:
+                for waiting in [*self.slow_writes.waiting]:
                     self._refuse_backlog(waiting.connection, arrived_by=now - timeout_us)
 
     def _refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
@@ -515,7 +537,7 @@ class PendingRequests:
         self, connection: Connection, *, write_refusal: bytes, read_refusal: bytes
     ) -> None:
         _, slot = connection.backlog[0]
-        self.script_pace.remove(slot)
+        self.slow_writes.remove(slot)
         self._unanswered.pop(slot, None)
         self._memory.pending_bytes -= slot.size
         connection.refuse_first_of_backlog(read_refusal if slot.kind is Read else write_refusal)

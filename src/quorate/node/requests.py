@@ -6,17 +6,31 @@ from typing import Any, ClassVar
 import msgspec
 
 from quorate.codec.batch import Operation
+from quorate.kv.definition import Command
 from quorate.kv.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+from quorate.kv.scripts import cost_key
 
 EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 """For a read that only has to be confirmed. It takes no time and needs no permission."""
+
+_NEVER_ESTIMATED = -1
 
 
 def printable(argument: bytes, longest: int = 128) -> str:
     """Returns the beginning of an argument as text for an error message."""
     return argument[:longest].decode("utf-8", "replace")
+
+
+def cost_keys_of(command: Command, words: list[bytes]) -> tuple[int, ...]:
+    """Returns the key in `ScriptNotes.estimates` of a call that may take long; else nothing."""
+    if not command.is_scripting:
+        return (command.cost_key,) if command.cost_key else ()
+    if command.name not in {"function", "script"}:
+        return (cost_key(words[1], words[3:]),)
+    compiles = command.name == "function" or words[1].upper() == b"LOAD"
+    return (_NEVER_ESTIMATED,) if compiles else ()
 
 
 class Immediate(msgspec.Struct, frozen=True):
@@ -47,7 +61,7 @@ class Read(msgspec.Struct, frozen=True, gc=False):
     """
 
     returned: ClassVar[None] = None
-    scripts: ClassVar[tuple[int, ...]] = ()
+    cost_keys: ClassVar[tuple[int, ...]] = ()
     query: Query
     reply: Callable[[Any], Reply] = _as_is
     may_take_long: bool = False
@@ -63,12 +77,12 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         command: encoded for the state machine.
         returned: asks for the length of the value that is the reply; None for any other reply.
-        scripts: the `cost_keys` of the scripts in it.
+        cost_keys: of the calls in it that may take long; see `slow_writes`.
     """
 
     command: bytes
     returned: Query | None = None
-    scripts: tuple[int, ...] = ()
+    cost_keys: tuple[int, ...] = ()
 
 
 class Call(msgspec.Struct, frozen=True, gc=False):
@@ -79,14 +93,14 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         returned: see `Write`.
         has_two_encodings: whether the session may know the write by `writes.other_encoding`.
         batch_errors: of `QUORATE.BATCH` only: the replies to refused commands, by position.
-        scripts: see `Write`.
+        cost_keys: see `Write`.
     """
 
     operation: Operation
     returned: Query | None = None
     has_two_encodings: bool = False
     batch_errors: dict[int, bytes] | None = None
-    scripts: tuple[int, ...] = ()
+    cost_keys: tuple[int, ...] = ()
 
 
 class Question(msgspec.Struct, frozen=True, gc=False):
@@ -99,7 +113,7 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     """
 
     returned: ClassVar[None] = None
-    scripts: ClassVar[tuple[int, ...]] = ()
+    cost_keys: ClassVar[tuple[int, ...]] = ()
     member: int
     command: tuple[bytes, ...]
     login: tuple[bytes, bytes] | None = None

@@ -26,6 +26,10 @@ UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been exec
 NOT_EXECUTED = encode_error(
     "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
 )
+BEHIND_TOO_MUCH_WORK = encode_error(
+    "NOTEXECUTED",
+    "it may be slow, and an earlier command of its pipeline has reached max-work-ms",
+)
 REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
 READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
 

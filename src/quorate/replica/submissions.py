@@ -73,9 +73,12 @@ class Submissions:
         """Whether more operations should be submitted now.
 
         While many bytes are on their way to another leader, perhaps over a slow line, operations
-        that were not submitted can still be withdrawn.
+        that were not submitted can still be withdrawn. A leader with too much that is not committed
+        would encode and refuse them again and again.
         """
-        return self._raft.is_leader or (self._may_send and not self._batches)
+        if self._raft.is_leader:
+            return self._proposed_bytes < self._limits.max_uncommitted_bytes
+        return self._may_send and not self._batches
 
     @property
     def _may_send(self) -> bool:

@@ -3,7 +3,7 @@
 import random
 
 _CHANCES = (0.01, 0.05, 0.3)
-_DURATIONS_US = (20, 200, 2_000)
+_DURATIONS_US = (20, 1_000, 10_000)
 
 
 class DrawnSlices:

@@ -1,9 +1,9 @@
-"""Other clients go on between long scripts, and scripts that wait keep their order."""
+"""Other clients go on between slow writes, and writes that wait keep their order."""
 
 import pytest
 from tests.node.cluster import SECOND, encode
 
-SLOW = ("EVAL", "for i = 1, 999 do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')", 0)
+SLOW = ("EVAL", "for i = 1, 2500 do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')", 0)
 QUICK = ("EVAL", "return redis.call('GET', 'n')", 0)
 COUNT = ("EVAL", "return redis.call('INCR', 'n')", 0)
 
@@ -52,7 +52,7 @@ def test_quick_script_is_paced_when_it_gets_many_arguments(cluster, name):
     sending(cluster.leader, encode(*call, "job") * 40)
     cluster.settle()
     first = cluster.leader.node.state.last_applied
-    large = sending(cluster.leader, encode(*call, *["job"] * 999) * 6)
+    large = sending(cluster.leader, encode(*call, *["job"] * 2_500) * 6)
     cluster.settle()
     assert large.take_replies() == [*range(41, 47)]
     assert cluster.leader.node.state.last_applied - first >= 6
@@ -88,7 +88,7 @@ def test_waiting_scripts_time_out_together(cluster):
     assert ask(cluster, clients[1], *COUNT) in {1, 2}
 
 
-BY_DATA = ("EVAL", SLOW[1].replace("999", "redis.call('GET', 'work')"), 0)
+BY_DATA = ("EVAL", SLOW[1].replace("2500", "redis.call('GET', 'work')"), 0)
 
 
 def forms(session, call, count):
@@ -110,7 +110,7 @@ def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form
     ask(cluster, other, "SET", "work", 0)
     sending(server, encode(*BY_DATA) * 40)
     cluster.run(SECOND)
-    ask(cluster, other, "MSET", "work", 999, "n", 0)
+    ask(cluster, other, "MSET", "work", 2_500, "n", 0)
     session, first = ask(cluster, other, "QUORATE.SESSION"), server.node.state.last_applied
     clients = [sending(server, chunk) for chunk in forms(session, BY_DATA, 12)[form]]
     cluster.run(SECOND)
@@ -130,3 +130,44 @@ def test_slow_writes_on_collections_are_spread_over_entries(cluster, form):
     cluster.run(SECOND)
     assert client.take_replies() == [8_000] * 12
     assert cluster.leader.node.state.last_applied - first >= 4
+
+
+ENDLESS = ("EVAL", "while true do end", 0)
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_faulty_scripts_of_a_pipeline_do_not_each_run_to_the_ceiling(cluster, role):
+    server = cluster.leader if role == "leader" else cluster.followers[0]
+    ask(cluster, server.connect(), "CONFIG", "SET", "max-work-ms", 10)
+    client = sending(server, (encode(*ENDLESS) + encode("INCR", "n")) * 500)
+    cluster.run(SECOND)
+    replies = client.take_replies()
+    assert "max-work-ms 10" in str(replies[0])
+    assert all(str(reply).startswith("NOTEXECUTED it may be slow") for reply in replies[2::2])
+    assert replies[1::2] == [*range(1, 501)]
+
+
+def test_lower_ceiling_passes_the_slow_scripts_of_many_clients(cluster):
+    server, other = cluster.leader, cluster.leader.connect()
+    ask(cluster, other, "CONFIG", "SET", "max-work-ms", 30)
+    clients = [sending(server, encode(*ENDLESS)) for _ in range(6)]
+    ask(cluster, other, "CONFIG", "SET", "max-work-ms", 10)
+    errors = [str(client.take_replies()[0]) for client in clients]
+    assert ["max-work-ms 10" in error for error in errors] == [False] + [True] * 5
+
+
+def test_others_pass_slow_commands_on_collections(cluster):
+    other = cluster.leader.connect()
+    ask(cluster, other, "ZADD", "z", *[word for n in range(3_000) for word in (n, n)])
+    sending(cluster.leader, (encode("ZUNIONSTORE", "copy", 1, "z") + encode("INCR", "n")) * 12)
+    assert ask(cluster, other, "INCR", "n") <= 2
+
+
+def test_commands_that_have_been_quick_are_not_throttled(cluster):
+    pipeline = (encode("LPUSH", "list", "x") + encode("LTRIM", "list", 0, 9)) * 200
+    sending(cluster.leader, pipeline)
+    cluster.settle()
+    first = cluster.leader.node.state.last_applied
+    sending(cluster.leader, pipeline)
+    cluster.settle()
+    assert cluster.leader.node.state.last_applied == first + 1
