@@ -244,6 +244,13 @@ def test_replies_of_a_transaction_are_bounded_by_the_limit_on_memory():
     assert all("reply exceeds" in each.text for each in refused)
 
 
+@pytest.mark.parametrize("kind", ["ok", "err"])
+def test_texts_of_scripts_count_as_replies(kind):
+    text = f"{{{kind} = string.rep('x', 4000)}}"
+    script = ("EVAL", f"local all = {{}} for n = 1, 600 do all[n] = {text} end return all", 0)
+    assert_aborted(limited(MIB), [("SET", "k", 1), *[script] * 20], "reply exceeds")
+
+
 @pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("way", ["entries", "transaction", "snapshot"])
 def test_removed_values_are_freed_although_no_turn_comes_between(level, way):

@@ -24,9 +24,21 @@ def test_maxmemory_refuses_writes_that_add_data(cluster):
     assert talk(*refused) == ["OOM"] * len(refused)
     assert talk("MULTI", "DEL list", "SET k v", "EXEC", "LLEN list")[-2:] == ["OOM", 3]
     (used,) = talk("MEMORY USAGE list")
-    assert b"used_memory_dataset:%d\r\nmaxmemory:10240\r" % used in talk("INFO memory")[0]
+    lines = talk("INFO memory")[0].splitlines()
+    assert {b"used_memory_dataset:%d" % used, b"maxmemory:10240"} <= set(lines)
     assert talk("LTRIM list 0 0", "SET k v", "DEL k list") == [b"OK", b"OK", 2]
     assert b"used_memory_dataset:0\r" in talk("INFO memory")[0]
+
+
+def test_ceiling_on_work_is_set_for_the_cluster_and_can_be_raised_again(cluster):
+    talk, other = (Talk(cluster, follower) for follower in cluster.followers)
+    assert talk("CONFIG GET max-work-ms") == [[b"max-work-ms", b"2000"]]
+    wrong = [f"CONFIG SET max-work-ms {value}" for value in ("0", "60001", "1s", "10 timeout 0")]
+    assert talk(*wrong, "CONFIG SET max-work-ms 10") == [*["ERR"] * len(wrong), b"OK"]
+    assert other("CONFIG GET max-work-ms") == [[b"max-work-ms", b"10"]]
+    long = ("MULTI", "INCR n", "SETBIT bits 200000000 1", "EXEC")
+    assert other(*long)[-1] == "EXECABORT"
+    assert other("CONFIG SET max-work-ms 100", *long)[-1] == [1, 0]
 
 
 def test_all_nodes_refuse_the_same_writes_also_after_a_snapshot(cluster):

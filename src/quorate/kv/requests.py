@@ -169,6 +169,7 @@ _PARTS = 8
 decoded with pause points."""
 _MOST_UNCUT_ITEMS = 128
 _FEW_ITEMS = 8
+_PACKED_OK = msgspec.msgpack.Ext(_STATUS, b"OK")
 _SHAPES = frozenset(Shape)
 _PLAIN = frozenset({bytes, int, float, type(None)})
 
@@ -186,6 +187,8 @@ def _unpack(code: int, data: memoryview) -> Reply:
         return DoubleText(bytes(data))
     if code == _NULL_ARRAY:
         return NULL_ARRAY
+    if code == _STATUS and data == b"OK":
+        return OK
     text = str(data, "utf-8")
     if code == _STATUS:
         return SimpleString(text)
@@ -226,6 +229,8 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
 
 
 def _pack(reply: Reply, *, cuts_arrays: bool) -> object:
+    if reply is OK:
+        return _PACKED_OK
     match reply:
         case bytes() | None | int() | float() | str():
             return reply

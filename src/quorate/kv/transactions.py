@@ -13,7 +13,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.constant_commands import CONSTANTS
 from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
-from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES, Call, Keyspace
+from quorate.kv.keyspace import DATABASES, Call, Keyspace
 from quorate.kv.replies import OK, ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
 from quorate.kv.requests import Watched
@@ -23,8 +23,6 @@ from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, WORD_STEPS
 from quorate.slices import in_parts, pause_point
 
 _FAILURE_STEPS: Final = 20
-_REPLY_ITEM_BYTES: Final = 16
-"""Each item of an array counts towards the limit on the reply, for empty ones take memory too."""
 _WATCHED_PER_PAUSE: Final = 256
 
 TRANSACTED: Final[dict[bytes, Command]] = COMMANDS | CONSTANTS.commands
@@ -68,11 +66,18 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
 
 
 class Execution:
-    """The commands of one transaction, from level 7 on. The keyspace is recording."""
+    """The commands of one transaction, from level 7 on. The keyspace is recording.
+
+    Args:
+        max_reply_bytes: a command fails if the replies would have more together. Errors cannot be
+            refused, so at twice that size the transaction is undone.
+    """
 
     def __init__(self, max_reply_bytes: int) -> None:
         self._max_reply_bytes = max_reply_bytes
+        self._abort_bytes = 2 * max_reply_bytes
         self._reply_bytes = 0
+        self._last_error = ErrorReply("ERR")
 
     def execute(self, call: Call, words: list[bytes]) -> Reply:
         """Executes the next command, and returns its reply or its error.
@@ -88,8 +93,11 @@ class Execution:
         except CommandError as error:
             if isinstance(error, (TooMuchWorkError, NoRoomError)) or call.keyspace.must_undo:
                 raise
-            call.spend(_FAILURE_STEPS + len(error.text) // COPIED_PER_STEP)
-            reply = ErrorReply(error.code, error.text)
+            reply = self._count_failure(call, error)
+        if self._reply_bytes > self._abort_bytes:
+            raise CommandError(
+                f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
+            )
         if command.is_write:
             call.check_memory(may_add_data=command.may_add_data)
         return reply
@@ -97,18 +105,29 @@ class Execution:
     def _run(self, call: Call, command: Command, words: list[bytes]) -> Reply:
         key = command.returned_key(words) if command.value_option else None
         if key is not None:  # this write must not take effect if its reply is refused
-            if not self._reply_bytes:  # any one value can be taken out
-                call.max_reply_bytes = LARGEST_VALUE_BYTES
-            call.check_reply(total_length(call, key))
+            length = total_length(call, key)
+            if not self._reply_bytes and length > call.max_reply_bytes:
+                call.max_reply_bytes = length  # any one value can be taken out
+                self._abort_bytes = length + self._max_reply_bytes
+            call.check_reply(length)
         reply = command.execute_in_entry(call, words)
         if reply is OK or reply is None or type(reply) is int:
             return reply
-        size = reply_bytes(reply, _REPLY_ITEM_BYTES)
+        size = reply_bytes(reply, counts_all=True)
         call.spend(size // COPIED_PER_STEP)
         if not command.is_write:  # writes check before they change anything
             call.check_reply(size)
         self._reply_bytes += size
         return reply
+
+    def _count_failure(self, call: Call, error: CommandError) -> ErrorReply:
+        reply = ErrorReply(error.code, error.text)
+        size = reply_bytes(reply, counts_all=True)
+        call.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
+        self._reply_bytes += size
+        if reply != self._last_error:  # equal ones share their memory
+            self._last_error = reply
+        return self._last_error
 
 
 def aborted(reason: CommandError) -> ErrorReply:
