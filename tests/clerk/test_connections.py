@@ -220,6 +220,12 @@ def test_connecting_times_out(*, is_connected):
     assert clerk.wait() == ["connect a:1"]
 
 
+def time_out(clerk, server="a:1"):
+    """Waits until the Clerk leaves a server that does not say whether it is busy either."""
+    assert clerk.wait() == [f"connect {server}"]
+    assert clerk.wait() == ["disconnect", "disconnect"]
+
+
 def test_silent_server_is_replaced():
     clerk = connected_clerk()
     clerk.wait(60)  # silence is no failure while no reply is due
@@ -227,7 +233,7 @@ def test_silent_server_is_replaced():
     clerk.reply(b"v")
     clerk.call(get("k"))
     called_at = clerk.now
-    assert clerk.wait() == ["disconnect"]
+    time_out(clerk)
     assert clerk.now == called_at + 5_000_000
     assert clerk.reconnect() == ["> GET k"]
 
@@ -237,7 +243,7 @@ def test_slow_replies_prevent_timeout():
     for key in "lmn":
         clerk.call(get(key))
     for ticket in (2, 3, 4):
-        assert clerk.wait(4) == []
+        assert clerk.wait(3.9) == []
         assert clerk.reply(b"v") == [f"{ticket} = b'v'"]
 
 
@@ -247,7 +253,7 @@ def test_moving_bytes_prevent_timeout():
     assert clerk.call(put("k", "large")) == ["> ONCE 7 2 1 SET k large"]
     for _ in range(20):
         clerk.progress()
-        assert clerk.wait(4) == []
+        assert clerk.wait(3.9) == []
     assert clerk.reply(OK) == ["3 = None"]
 
 
@@ -267,7 +273,7 @@ def test_idle_connection_recovers():
     clerk.call(get("k"))
     clerk.progress()  # the request has arrived
     moved_at = clerk.now
-    assert clerk.wait() == ["disconnect"]
+    time_out(clerk)
     assert clerk.now == moved_at + 5_000_000
 
 
@@ -277,14 +283,14 @@ def test_timeout_counts_from_last_bytes():
     clerk.wait(3)
     clerk.progress()
     moved_at = clerk.now
-    assert clerk.wait() == ["disconnect"]
+    time_out(clerk)
     assert clerk.now == moved_at + 5_000_000
 
 
 def test_progress_is_checked_each_second():
     clerk = connected_clerk()
     clerk.call(get("k"))
-    for _ in range(4):
+    for _ in range(3):
         deadline = clerk.core.deadline()
         assert deadline == clerk.now + 1_000_000
         assert clerk.wait(1) == []
@@ -360,7 +366,7 @@ def test_leader_that_answers_only_greetings():
     assert clerk.reply(b"c:1") == ["connect c:1"]
     clerk.connected()
     assert clerk.reply(b"c:1") == ["disconnect", "> QUORATE.SESSION"]
-    assert clerk.wait() == ["disconnect"]
+    time_out(clerk, "c:1")
     assert clerk.wait() == ["connect b:1"]
     clerk.connected()
     assert clerk.reply(b"c:1") == ["> QUORATE.SESSION"]

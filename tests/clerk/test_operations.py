@@ -20,7 +20,7 @@ from quorate.clerk.operations import (
 )
 from quorate.clerk.replies import UnexpectedReplyError
 from quorate.kv.glob import glob_matches
-from quorate.wire.resp_limits import RequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits
 
 
 @pytest.mark.parametrize(
@@ -100,11 +100,10 @@ def test_unexpected_reply_is_refused(operation, reply):
         operation.result_of(reply)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("make", [get, delete, lambda key: put(key, "v"), lambda v: put("k", v)])
 def test_unreadable_argument_is_refused(make):
-    # A server closes the connection at such an argument, and its error is lost. So the Clerk would
-    # repeat the call until its deadline. Then the fence, which is as large, would block all reads.
-    most = RequestLimits().max_bulk_bytes
+    most = LargeRequestLimits().max_argument_bytes
     assert make(b"x" * most).arguments
     for too_much in (b"x" * (most + 1), "x" * (most + 1), "\u2603" * (most // 3 + 1)):
         with pytest.raises(CommandError, match=r"^ERR (key|value) exceeds what servers read"):

@@ -71,8 +71,9 @@ def test_errors_are_typed(shared_cluster):
     with shared_cluster.redis(shared_cluster.leader()) as client:
         client.hset("hash", "field", "value")
     with Clerk(shared_cluster.servers) as clerk:
-        with pytest.raises(CommandError, match="exceeds what servers read"):
-            clerk.put("k", b"x" * (2 * 1024 * 1024 + 1))
+        clerk.put("k", b"x" * (2 * 1024 * 1024 + 1))
+        with pytest.raises(CommandError, match=r"string exceeds maximum .*: not executed"):
+            clerk.put("k", b"x" * (16 * 1024 * 1024 + 1))
         with pytest.raises(CommandError, match="key exceeds maximum allowed size"):
             clerk.get(b"k" * (64 * 1024 + 1))
         for call in (partial(clerk.append, "hash", "x"), partial(clerk.get, "hash")):

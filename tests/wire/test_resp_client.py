@@ -151,3 +151,18 @@ def test_any_bytes_in_two_chunks(data, place):
     in_chunks, error_in_chunks = parse([data[:place], data[place:]])
     assert error_in_chunks == error
     assert error is not None or in_chunks == replies
+
+
+@pytest.mark.parametrize("length", [64, 65, 129, 300])
+@pytest.mark.parametrize("chunk_bytes", [1, 700, 10_000])
+def test_long_arrays(length, chunk_bytes):
+    kinds = [
+        (b"$2\r\n\r\n\r\n", b"\r\n"),
+        (b":-5\r\n", -5),
+        (b"$-1\r\n", None),
+        (b"+OK\r\n", b"OK"),
+    ]
+    items = [(b"*1\r\n:1\r\n", [1]) if n == 150 else kinds[n % 4] for n in range(length)]
+    data = b"*%d\r\n%b" % (length, b"".join(item for item, _ in items)) + b":7\r\n" * 70
+    chunks = [data[start : start + chunk_bytes] for start in range(0, len(data), chunk_bytes)]
+    assert parse(chunks) == ([[value for _, value in items], *[7] * 70], None)

@@ -1,17 +1,16 @@
 """Checks the arguments of a Clerk's methods, and converts them to the bytes that are sent.
 
 They are checked for their type, but not for their size, because each server has limits of its own.
-The exception is an argument that is too large for any server to read: the server would close the
-connection without an answer, and the Clerk would send the write again and again.
+The exception is an argument that is too large for any server.
 """
 
 import math
 from collections.abc import Iterable
 
 from quorate.clerk.errors import CommandError
-from quorate.wire.resp_limits import RequestLimits
+from quorate.wire.resp_limits import LargeRequestLimits
 
-_MAX_ARGUMENT_BYTES = RequestLimits().max_bulk_bytes
+_MAX_ARGUMENT_BYTES = LargeRequestLimits().max_argument_bytes
 MAX_TTL_S = 10**10
 """About 300 years. Servers accept more, but no number that exceeds 64 bits in milliseconds."""
 
@@ -32,8 +31,13 @@ def encode(name: str, text: bytes | str) -> bytes:
         raise TypeError(f"{name} must be bytes, or str (encoded as UTF-8), not {kind}")
     encoded = text.encode() if isinstance(text, str) else text
     if len(encoded) > _MAX_ARGUMENT_BYTES:
-        raise CommandError(f"ERR {name} exceeds what servers read ({_MAX_ARGUMENT_BYTES} bytes)")
+        raise too_large(name, _MAX_ARGUMENT_BYTES)
     return encoded
+
+
+def too_large(name: str, limit: int) -> CommandError:
+    """Returns the error for something that is not sent, because no server would read it."""
+    return CommandError(f"ERR {name} exceeds what servers read ({limit} bytes): not executed")
 
 
 def encode_integer(name: str, number: int) -> bytes:

@@ -26,6 +26,7 @@ from quorate.clerk.link import (
     Serving,
     Standby,
 )
+from quorate.clerk.probes import BUSY_QUERY, PROBED_AT_PERCENT, Probe
 from quorate.clerk.ready import Connect
 from quorate.clerk.requests import Arguments, ClerkRequest, ClusterQuery, Fence, WriteCall
 from quorate.clerk.servers import Aim, ServerChoice
@@ -69,6 +70,7 @@ class ServerConnections:
         self._current: Serving | None = None
         self._links: dict[int, Serving] = {}  # the current one, and those with replies due
         self._attempts: dict[int, Attempt] = {}
+        self._probes: dict[int, Probe] = {}
         self._next_attempt_at = 0  # while there is no current one
         self._last_number = 0
         self._disconnect: list[int] = []
@@ -78,7 +80,7 @@ class ServerConnections:
     @property
     def numbers(self) -> list[int]:
         """The numbers of all connections, attempts included."""
-        return [*self._links, *self._attempts]
+        return [*self._links, *self._attempts, *self._probes]
 
     @property
     def awaited_servers(self) -> list[str]:
@@ -90,6 +92,8 @@ class ServerConnections:
     # ------------------------------------------------------------------ events of a connection
 
     def connected(self, number: int, now: int) -> None:
+        if number in self._probes:
+            self._outgoing[number] = [*self._probes[number].requests]
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
             queries = self._queries()
@@ -117,6 +121,8 @@ class ServerConnections:
         Returns:
             The requests that have to be sent again.
         """
+        if self._probes.pop(number, None) is not None:
+            self._close_connection(number)
         attempt = self._attempts.get(number)
         if attempt is not None:
             usual_reason = _NO_GREETING if isinstance(attempt, Greeting) else "no connection"
@@ -139,6 +145,8 @@ class ServerConnections:
             attempt = self._attempts.get(number)
             if isinstance(attempt, Greeting):
                 self._greeting_answered(attempt, reply, now)
+            elif number in self._probes:
+                self._probes[number].received(reply, now)
             return None
         link.bytes_moved(now)
         if not link.in_flight:
@@ -220,6 +228,14 @@ class ServerConnections:
             self._servers.prefer_to_resume(link.server)
         self._mark_failed(link, str(refusal))
 
+    def take_unread(self, number: int, refusal: ErrorReply) -> Unanswered:
+        """Returns the requests behind one at which the server has stopped reading for good."""
+        link = self._links[number]
+        unread = [request for request in link.in_flight if not isinstance(request, ClusterQuery)]
+        link.in_flight.clear()
+        self._mark_failed(link, str(refusal))
+        return unread
+
     def retire(self, number: int, now: int) -> None:
         """Sends further calls on a new connection; this one ends when its replies have arrived."""
         if self._links[number] is self._current:
@@ -251,6 +267,7 @@ class ServerConnections:
             self._close_connection(number)
         self._links.clear()
         self._attempts.clear()
+        self._probes.clear()
         self._current = None
 
     # ------------------------------------------------------------------ time
@@ -259,7 +276,11 @@ class ServerConnections:
         """Returns when to call `wake` next; nothing is retried while there is no work."""
         times = [attempt.deadline for attempt in self._attempts.values()]
         times += [
-            min(link.checked_at + PROGRESS_CHECK_US, self._reply_deadline(link))
+            min(
+                link.checked_at + PROGRESS_CHECK_US,
+                self._probe_at(link),
+                self._reply_deadline(link),
+            )
             for link in self._links.values()
             if link.in_flight
         ]
@@ -283,6 +304,20 @@ class ServerConnections:
                 if link.is_new_leader:  # small greetings may pass where nothing larger does
                     self._servers.mark_leader_unreachable(link.server)
                 self._mark_failed(link, "no reply")
+            elif link.in_flight and now >= self._probe_at(link):
+                self._begin_probe(link)
+
+    def _probe_at(self, link: Serving) -> int:
+        if link.was_idle or link.probed_for == link.silent_since:
+            return self._reply_deadline(link)
+        return link.silent_since + self._settings.reply_timeout_us * PROBED_AT_PERCENT // 100
+
+    def _begin_probe(self, link: Serving) -> None:
+        link.probed_for = link.silent_since
+        self._last_number += 1
+        requests = [self._login, BUSY_QUERY] if self._login else [BUSY_QUERY]
+        self._probes[self._last_number] = Probe(link, requests)
+        self._connect[self._last_number] = Connect(self._last_number, link.server)
 
     def _reply_deadline(self, link: Serving) -> int:
         settings = self._settings
@@ -303,6 +338,10 @@ class ServerConnections:
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
                 unanswered += self._end(link, now)
+        for number, probe in list(self._probes.items()):
+            if not probe.is_needed or probe.link.number not in self._links:
+                del self._probes[number]
+                self._close_connection(number)
         if not has_work:
             self._admission.reset()  # the next call may come much later
         elif self._current is None and now >= self._next_attempt_at:

@@ -30,6 +30,7 @@ from quorate.clerk.errors import (
     OutcomeUnknownError,
     TooManyCallsError,
     UnavailableError,
+    ends_connection,
     error_of,
     exception_of,
     meaning_of,
@@ -52,6 +53,8 @@ from quorate.clerk.settings import ClerkSettings
 from quorate.clerk.writes import FailedWrites, Writes
 from quorate.kv.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
+
+_NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earlier request")
 
 
 class ClerkCore:
@@ -257,6 +260,9 @@ class ClerkCore:
                 reply = ErrorReply("UNEXPECTED", str(error))
         if isinstance(reply, ErrorReply):
             self._refused(connection, request, reply)
+            if ends_connection(reply):
+                for unread in reversed(self._connections.take_unread(connection, reply)):
+                    self._refused(connection, unread, _NOT_READ)
 
     def _send_again(self, unanswered: Unanswered) -> None:
         for request in reversed(unanswered):  # each is put at the front of its queue

@@ -118,6 +118,7 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "ERR": (Meaning.INVALID, CommandError),
     "WRONGTYPE": (Meaning.INVALID, CommandError),
     "INVALIDOBJ": (Meaning.INVALID, CommandError),
+    "EXECABORT": (Meaning.INVALID, CommandError),
     "OOM": (Meaning.INVALID, OutOfMemoryError),
     "NOAUTH": (Meaning.INVALID, AuthenticationError),
     "WRONGPASS": (Meaning.INVALID, AuthenticationError),
@@ -136,6 +137,22 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
 
 _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 """The Clerk sends only what the latest level has, so an earlier level is the cause of these."""
+_TOO_LARGE = tuple(
+    f"{what} exceeds maximum" for what in ("key", "request", "string", "transaction")
+)
+_UNDONE = "Transaction discarded because of: "
+
+
+def ends_connection(refusal: ErrorReply) -> bool:
+    """Whether the server reads nothing behind the request. At level 1, a large one does that."""
+    return refusal.code == "ERR" and refusal.text.startswith("Protocol error")
+
+
+def is_too_large(refusal: ErrorReply) -> bool:
+    """Whether a request was refused for its size."""
+    return ends_connection(refusal) or (
+        refusal.code == "ERR" and refusal.text.startswith(_TOO_LARGE)
+    )
 
 
 def access_error_of(reply: object) -> type[AccessError] | None:
@@ -161,7 +178,16 @@ def exception_of(code: str) -> type[ClerkError]:
 def error_of(refusal: ErrorReply) -> ClerkError:
     """Returns the exception for a call that ends with this error."""
     text = str(refusal)
-    if text.startswith(_LACKING_OPERATION):
+    if refusal.code == "EXECABORT" and refusal.text.startswith(f"{_UNDONE}OOM "):
+        return error_of(ErrorReply("OOM", refusal.text.removeprefix(f"{_UNDONE}OOM ")))
+    if ends_connection(refusal):
+        text = (
+            f"ERR request exceeds maximum allowed size of this cluster ({refusal.text}): not "
+            "executed. At level 1, it takes larger ones after `quorate member raise-level`"
+        )
+    elif is_too_large(refusal):
+        text = f"{text}: not executed"
+    elif text.startswith(_LACKING_OPERATION):
         text = f"{text.strip()}; the cluster has this operation after `quorate member raise-level`"
     elif refusal.code == "OOM":
         text = f"{text} Remove data, or raise the limit with `CONFIG SET maxmemory`"

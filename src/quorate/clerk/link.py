@@ -89,6 +89,7 @@ class Serving(msgspec.Struct, eq=False):
             way may have forgotten it.
         in_flight: the requests without a reply, in the order sent.
         is_new_leader: the server leads, and has answered its greeting and no request yet.
+        probed_for: the `silent_since` at which the server was last asked whether it is busy.
         is_failed: close this connection without waiting for its replies.
     """
 
@@ -100,6 +101,7 @@ class Serving(msgspec.Struct, eq=False):
     was_idle: bool = False
     in_flight: deque[ClerkRequest] = msgspec.field(default_factory=deque)
     is_new_leader: bool = False
+    probed_for: int | None = None
     is_failed: bool = False
 
     def bytes_moved(self, now: int) -> None:

@@ -39,6 +39,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
             reply holds a failure.
         keys: of an operation on collections, for transactions.
         type_name: what `TYPE` has to say of each of these keys if it exists.
+        is_script: whether it runs a script, so that a limit raises `ScriptError`.
     """
 
     arguments: tuple[bytes, ...]
@@ -46,6 +47,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     result_of: Callable[[ReceivedReply], Result]
     keys: tuple[bytes, ...] = ()
     type_name: bytes = b""
+    is_script: bool = False
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:

@@ -7,8 +7,8 @@ taken for one of the session, whatever its code.
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from quorate.clerk.arguments import encode, encode_float, encode_integer
-from quorate.clerk.errors import CommandError, ScriptError
+from quorate.clerk.arguments import encode, encode_float, encode_integer, too_large
+from quorate.clerk.errors import ScriptError
 from quorate.clerk.operations import Operation
 from quorate.clerk.replies import UnexpectedReplyError
 from quorate.kv.replies import ErrorReply
@@ -27,8 +27,10 @@ def run_script(
     names = [encode("key", key) for key in keys]
     call = [b"EVAL", encode("source", source), b"%d" % len(names), *names, *map(_word, arguments)]
     if sum(map(len, call)) > LARGEST_REQUEST_BYTES:
-        raise CommandError(f"ERR script exceeds what servers read ({LARGEST_REQUEST_BYTES} bytes)")
-    return Operation((b"QUORATE.EXEC", b"0", b"%d" % len(call), *call), True, _only_result)
+        raise too_large("script", LARGEST_REQUEST_BYTES)
+    return Operation(
+        (b"QUORATE.EXEC", b"0", b"%d" % len(call), *call), True, _only_result, is_script=True
+    )
 
 
 def _word(argument: bytes | str | float) -> bytes:

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from quorate.clerk.arguments import encode
+from quorate.clerk.arguments import encode, too_large
 from quorate.clerk.errors import CommandError, PartlyExecutedError, error_of
 from quorate.clerk.operations import Operation, set_command
 from quorate.clerk.pending import Pending
@@ -195,9 +195,7 @@ class TransactionRun:
         for command in self._commands:
             arguments += [b"%d" % len(command), *command]
         if sum(map(len, arguments)) > LARGEST_REQUEST_BYTES:
-            raise CommandError(
-                f"ERR transaction exceeds what servers read ({LARGEST_REQUEST_BYTES} bytes)"
-            )
+            raise too_large("transaction", LARGEST_REQUEST_BYTES)
         return Operation(tuple(arguments), True, self._take_results)
 
     def _if_unchanged(self) -> list[bytes]:

@@ -19,11 +19,13 @@ from quorate.clerk.errors import (
     Meaning,
     NotExecutedError,
     OutcomeUnknownError,
+    ScriptError,
     SessionExpiredError,
     TooManySessionsError,
     access_error_of,
     error_of,
     exception_of,
+    is_too_large,
     meaning_of,
 )
 from quorate.clerk.requests import ClerkSession, Fence, SessionRequest, Ticket, WriteCall
@@ -127,7 +129,7 @@ class Writes:
             self._pause(now)
         elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:
             write.in_doubt = True
-        elif refusal.code == "OOM":  # decided in the log, so it answers every sending
+        elif refusal.code in {"OOM", "EXECABORT"}:  # decided in the log, for every sending
             write.in_doubt = False
         if write.has_ended:
             return failed
@@ -146,9 +148,12 @@ class Writes:
 
     def _final_error(self, write: WriteCall, refusal: ErrorReply) -> ClerkError:
         error = error_of(refusal)
+        if refusal.code == "EXECABORT" and write.operation.is_script:
+            return ScriptError(str(refusal))
         if write.in_doubt and not isinstance(error, OutcomeUnknownError):
             # A server with other limits may have executed what this one refuses.
-            return OutcomeUnknownError(f"sent before without a reply, then refused: {error}")
+            reason = refusal if is_too_large(refusal) else error
+            return OutcomeUnknownError(f"sent before without a reply, then refused: {reason}")
         return error
 
     def _send_again(self, write: WriteCall) -> FailedWrites:

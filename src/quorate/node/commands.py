@@ -156,6 +156,9 @@ QUORATE.add(
     level=BATCHES_LEVEL,
 )
 QUORATE.add(
+    "QUORATE.BUSY", "loading stale", "Whether long commands keep this node busy.", level=WORK_LEVEL
+)
+QUORATE.add(
     "QUORATE.CLUSTER", "loading stale", "The cluster's id and its servers.", level=BATCHES_LEVEL
 )
 QUORATE.add("QUORATE.OPEN token", "write", "Opens a session for batches.", level=BATCHES_LEVEL)

@@ -238,6 +238,10 @@ class Dispatcher:
         self, command: Command, arguments: list[bytes], connection: Connection, now: int
     ) -> bytes:
         """Executes a command about the connection or the node; returns the reply."""
+        if command.name == "quorate.busy":
+            replica = self._replica
+            is_busy = replica.is_working(now) or replica.raft.handles_large_entry
+            return encode_reply(int(is_busy or bool(self._long_requests)), 2)
         if command.name == "debug":
             return self._debug(arguments, connection.state)
         answer = self._commands.execute(

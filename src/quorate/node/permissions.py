@@ -14,6 +14,7 @@ WITHOUT_RULES = frozenset(
         "once",
         "quorate.backup",
         "quorate.batch",
+        "quorate.busy",
         "quorate.cluster",
         "quorate.exec",
         "quorate.leader",

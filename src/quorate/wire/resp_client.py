@@ -14,8 +14,8 @@ import msgspec
 
 from quorate.kv.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
-from quorate.wire.resp_patterns import read_number
+from quorate.wire.resp_limits import MIB
+from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
 
 ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"
 """Simple and bulk strings are both bytes; null is None; an array is a list."""
@@ -31,11 +31,11 @@ class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a server may answer. Exceeding a limit is a protocol error.
 
     Attributes:
-        max_reply_bytes: of one reply with its framing. Servers limit only the members in it, and a
-            million members add up to about 50 MiB of framing and scores.
+        max_reply_bytes: of one reply with its framing. Servers limit only the values in it, to at
+            most 512 MiB.
     """
 
-    max_reply_bytes: int = 2 * LARGEST_REQUEST_BYTES
+    max_reply_bytes: int = 1024 * MIB
 
 
 def encode_command(*arguments: bytes | str | int) -> bytes:
@@ -83,7 +83,7 @@ class ReplyParser:
             raise
         if end == 0:
             return []
-        self._reader.feed(bytes(self._buffer[:end]))
+        self._reader.feed(self._buffer, 0, end)  # type: ignore[arg-type]  # takes any buffer
         del self._buffer[:end]
         return list(iter(self._reader.gets, _INCOMPLETE))
 
@@ -92,6 +92,9 @@ class ReplyParser:
         start = 0
         position = self._scanned
         while position < len(self._buffer):
+            position = self._skip_small_elements(position, start)
+            if position == len(self._buffer):
+                break
             end, elements = self._next_item(position)
             if end - start > self._limits.max_reply_bytes:
                 raise ProtocolError("Protocol error: too big reply")
@@ -108,6 +111,17 @@ class ReplyParser:
                 start = position
         self._scanned = position - start
         return start
+
+    def _skip_small_elements(self, position: int, start: int) -> int:
+        """Passes runs of small elements of a long array, but never its last one."""
+        arrays = self._open_arrays
+        while arrays and arrays[-1] % SMALL_REPLIES == 1 and arrays[-1] > SMALL_REPLIES:
+            run = match_small_replies(self._buffer, position)
+            if run is None or run.end() - start > self._limits.max_reply_bytes:
+                break
+            position = run.end()
+            arrays[-1] -= SMALL_REPLIES
+        return position
 
     def _completes_reply(self) -> bool:
         """Counts a complete item, and the arrays that it completes; True if none is open now."""

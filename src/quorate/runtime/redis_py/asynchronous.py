@@ -5,6 +5,7 @@ from typing import Any, Self, cast
 
 import redis.asyncio
 
+from quorate.clerk.probes import BUSY_QUERY
 from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Words
 from quorate.runtime.redis_py.connection import OnceConnection
 from quorate.runtime.redis_py.errors import is_refusal
@@ -69,11 +70,24 @@ class AsyncConnection(OnceConnection):
             raise redis.ConnectionError("the node has ended the connection")
         result.is_sent = True
         await link.send_packed_command([encode_command(*words) for words in commands])
-        for _ in commands:
+        while len(result.replies) < len(commands):
             try:
-                result.replies.append(await link.read_response())
+                result.replies.append(await link.read_response(disconnect_on_error=False))
             except redis.ResponseError as error:
                 result.replies.append(error)
+            except redis.TimeoutError:
+                if not await self._is_busy(link):
+                    raise
+
+    async def _is_busy(self, link: Any) -> bool:
+        probe = self._new_probe(link)
+        try:
+            await probe.send_command(*BUSY_QUERY)
+            return bool(await probe.read_response() == 1)
+        except redis.RedisError:
+            return False
+        finally:
+            await probe.disconnect(nowait=True)
 
 
 class Redis(redis.asyncio.Redis):

@@ -5,6 +5,7 @@ from typing import Any, Self, cast
 
 import redis
 
+from quorate.clerk.probes import BUSY_QUERY
 from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Words
 from quorate.runtime.redis_py.connection import OnceConnection
 from quorate.runtime.redis_py.errors import is_refusal
@@ -65,11 +66,24 @@ class BlockingConnection(OnceConnection):
             raise redis.ConnectionError("the node has ended the connection")
         result.is_sent = True
         link.send_packed_command(link.pack_commands(map(tuple, commands)))
-        for _ in commands:
+        while len(result.replies) < len(commands):
             try:
-                result.replies.append(link.read_response())
+                result.replies.append(link.read_response(disconnect_on_error=False))
             except redis.ResponseError as error:
                 result.replies.append(error)
+            except redis.TimeoutError:
+                if not self._is_busy(link):
+                    raise
+
+    def _is_busy(self, link: Any) -> bool:
+        probe = self._new_probe(link)
+        try:
+            probe.send_command(*BUSY_QUERY)
+            return bool(probe.read_response() == 1)
+        except redis.RedisError:
+            return False
+        finally:
+            probe.disconnect()
 
 
 class Redis(redis.Redis):

@@ -18,6 +18,8 @@ from quorate.runtime.redis_py.pools import cluster_of
 
 SOCKET_TIMEOUT_S = 5.0
 """In place of None, with which a call would wait for a frozen node for ever."""
+PROBE_TIMEOUT_S = 1.0
+"""How long a silent node has to say, on another link, that long commands keep it busy."""
 
 _OF_LINKS: dict[str, Any] = {
     "decode_responses": False,
@@ -91,6 +93,12 @@ class OnceConnection:
         self._link = link = self._link_class(**self._options | {"host": host, "port": port})
         self._link_pid = os.getpid()
         return link
+
+    def _new_probe(self, link: Any) -> Any:
+        """Returns a second link to the same node; see `clerk.probes`."""
+        timeout_s = min(PROBE_TIMEOUT_S, self._options["socket_timeout"])
+        timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), timeout_s)
+        return self._link_class(**self._options | timeouts | {"host": link.host, "port": link.port})
 
     def _present_link(self) -> Any:
         link = self._link
