@@ -15,12 +15,6 @@ from itertools import takewhile
 from quorate.node.limits import NodeLimits
 from quorate.raft.deadlines import earliest
 
-LARGE_REQUEST_BYTES = 8 * 1024 * 1024
-"""Of a request of which more has arrived, the rest is read only while there is room for requests.
-
-At level 1 no request is that large.
-"""
-
 
 class _Unsent:
     """Replies that a client's socket has not taken.
@@ -54,7 +48,7 @@ class ClientMemory:
         self._unsent: OrderedDict[int, _Unsent] = OrderedDict()  # longest without progress first
         self._incomplete_bytes = 0
         self._incomplete: dict[int, int] = {}
-        self._large: set[int] = set()  # those of more than `LARGE_REQUEST_BYTES`
+        self._large: set[int] = set()  # those of more than `unchecked_request_bytes`
         self._preferred: int | None = None
         self._preferred_progress_at = 0
 
@@ -146,7 +140,7 @@ class ClientMemory:
         self._incomplete_bytes += size - self._incomplete.pop(connection, 0)
         if size:
             self._incomplete[connection] = size
-        if size > LARGE_REQUEST_BYTES:
+        if size > self._limits.unchecked_request_bytes:
             self._large.add(connection)
         elif self._large:
             self._large.discard(connection)

@@ -32,6 +32,8 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         connection_output_bytes: replies that one connection has not read. At the limit none of its
             commands begins, and none of its reads is answered.
         node_pending_bytes: as `connection_pending_bytes`, for all connections together.
+        unchecked_request_bytes: of a request of which more has arrived, the rest is read only while
+            `node_pending_bytes` is not reached. At level 1 no request exceeds the default.
         node_output_bytes: as `connection_output_bytes`, for all connections together.
         node_incomplete_bytes: of requests that have not arrived completely, for all connections
             together. At the limit only one of them is read further.
@@ -62,6 +64,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     connection_pending_bytes: int = 4 * 1024 * 1024
     connection_output_bytes: int = 1024 * 1024
     node_pending_bytes: int = 64 * 1024 * 1024
+    unchecked_request_bytes: int = 8 * 1024 * 1024
     node_output_bytes: int = 64 * 1024 * 1024
     node_incomplete_bytes: int = 64 * 1024 * 1024
     stalled_client_us: int = 2_000_000

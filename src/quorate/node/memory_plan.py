@@ -17,6 +17,8 @@ _EMPTY_NODE_BYTES = 48 * MIB
 _AMPLE_BYTES = 1024 * MIB
 """What log and buffers take when all of them have their usual limits."""
 _LARGEST_REPLY_BYTES = 512 * MIB
+_BUSY_CLIENTS = 256
+"""Each client may have one short request beyond the limit on all requests: so many at a time."""
 _CONNECTION_BYTES = 10_000
 _ARGUMENT_BYTES = 112
 """What a short argument of a request takes in its two copies."""
@@ -87,6 +89,7 @@ class MemoryPlan:
     def _fit_limits(self, limits: NodeLimits, buffer: int) -> NodeLimits:
         large = limits.large_request
         arguments = self._shared // 8 // _ARGUMENT_BYTES
+        unchecked = self._shared // 3 // _BUSY_CLIENTS
         request_bytes = max(self.value_bytes, limits.max_large_value_bytes) + MIB
         return replace(
             limits,
@@ -100,6 +103,7 @@ class MemoryPlan:
             max_reply_bytes=min(_LARGEST_REPLY_BYTES, self._shared // 5),
             connection_pending_bytes=min(limits.connection_pending_bytes, buffer // 2),
             node_pending_bytes=min(limits.node_pending_bytes, buffer),
+            unchecked_request_bytes=min(limits.unchecked_request_bytes, unchecked),
             node_output_bytes=min(limits.node_output_bytes, buffer),
             node_incomplete_bytes=min(limits.node_incomplete_bytes, buffer),
         )
