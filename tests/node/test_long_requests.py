@@ -121,3 +121,11 @@ def test_a_read_with_many_arguments_may_take_long(name):
     parser = Parser(NodeLimits())
     parser.set_level(7)
     assert parser.parse(COMMANDS[name], [name, *MANY], ConnectionState(), 10).may_take_long
+
+
+def test_a_node_is_busy_with_a_long_request():
+    cluster, client = started()
+    other = cluster.leader.connect()
+    assert ask(cluster, other, "QUORATE.BUSY") == 0
+    client.send(*INCREMENTS)
+    assert ask(cluster, other, "QUORATE.BUSY") == 1
