@@ -187,11 +187,9 @@ def _unpack(code: int, data: memoryview) -> Reply:
         return DoubleText(bytes(data))
     if code == _NULL_ARRAY:
         return NULL_ARRAY
-    if code == _STATUS and data == b"OK":
-        return OK
     text = str(data, "utf-8")
     if code == _STATUS:
-        return SimpleString(text)
+        return OK if text == OK.text else SimpleString(text)
     word, _, rest = text.partition(" ")
     return ErrorReply(word, rest)
 
