@@ -15,8 +15,8 @@ from quorate.testing.simulator.errors import InvariantError
 _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType)
 """Types of objects that are not followed; a method would lead to the simulator."""
 
-_OBJECTS = 800
-"""A node without entries and sessions holds about three quarters of these."""
+_OBJECTS = 1000
+"""A node without entries and sessions holds about 700."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
