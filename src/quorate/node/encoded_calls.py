@@ -96,7 +96,8 @@ def encode_long_write(database: int, user: str, words: list[bytes]) -> bytes:
 def _append_words(encoded: bytearray, words: list[bytes]) -> None:
     encoded.extend(_array_header(len(words)))
     for part in in_parts(words, PART_WORDS):
-        encoded.extend(memoryview(_encoder.encode(part))[len(_array_header(len(part))) :])
+        header = _array_header(len(part))
+        encoded.extend(memoryview(_encoder.encode(part))[len(header) :])
 
 
 def _array_header(length: int) -> bytes:
