@@ -70,7 +70,7 @@ class ClusterLevel:
         self._last_seen = replica.raft.last_index
         self._note_changes(log)
         # Not only when the entry is applied: the other nodes refuse this one, so it may never be.
-        for change in (decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL):
+        for change in [decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL]:
             if change.level <= levels.highest:
                 check_level(change.level, change.draft, latest=levels.highest)
 
