@@ -246,3 +246,17 @@ def test_one_long_read_in_a_slice_that_is_over(cluster):
     cluster.settle()
     assert [len(client.take_replies()) for client in clients] == [4, 4, 4]
     assert server.largest_turn < 2000
+
+
+def test_reply_before_a_large_one_is_completed_before_it_is_sent(cluster):
+    """The transaction had its outcome, and went out without the reply of its local command."""
+    leader = cluster.leader
+    lines = [("MULTI",), ("SET", "k", 1), ("CLIENT", "GETNAME"), ("EXEC",)]
+    client = sending(leader, b"".join(encode(*words) for words in lines))
+    sending(leader, encode("LPOP", "list", MEMBERS))
+    replies = []
+    while len(replies) < len(lines):
+        leader.node.gateway.client_unsent(client.id, 0, cluster.now)
+        cluster.step(100)
+        replies += client.take_replies()
+    assert replies[-1] == [b"OK", None]

@@ -351,9 +351,6 @@ class Gateway:
             Whether the replica got new reads.
         """
         self._guard.refusal = refusal
-        if self._reporter.is_paused:  # in the middle of the pending requests, which have to wait
-            self._serve_active(ready, now)
-            return False
         self._follow_users(ready, now, can_submit=can_submit)
         if lines := self._script_log.take_lines(self._replica.state.machine, now):
             ready.audit = (*ready.audit, *lines)
@@ -372,16 +369,19 @@ class Gateway:
             if killed in self._connections:
                 ready.killed.append(killed)
                 self.close_connection(killed, now)
-        self._pending.expire(
-            now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
-        )
+        # In the middle of a report, no request may time out or be submitted again.
+        is_reporting = self._reporter.is_paused
+        if not is_reporting:
+            self._pending.expire(
+                now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
+            )
         for slot in self._pending.take_settled():
             self._send_reply(slot, ready)
         self._serve_active(ready, now)
         self._pass_on_questions(ready)
         dispatcher.hand_over(ready)
         has_reads, self._holds.has_new_reads = self._holds.has_new_reads, False
-        return self._pending.submit(now, can_submit=can_submit) or has_reads
+        return (not is_reporting and self._pending.submit(now, can_submit=can_submit)) or has_reads
 
     def deadline(self, now: int) -> int | None:
         """Returns when `advance` has something to do; at once if a connection can make progress."""
