@@ -4,6 +4,8 @@ import msgspec
 import pytest
 from tests.node.cluster import SECOND, Cluster
 
+from quorate.raft.configuration import Member, NodeId
+from quorate.storage.disaster import make_new_cluster
 from quorate.wire.announcement import PREVIEW_LEVELS, Levels
 
 MIB = 2**20
@@ -79,6 +81,18 @@ def test_an_upgraded_cluster_gets_no_limit():
     cluster.run_until_led().node.level.raise_to_latest(cluster.now, leader_address=None)
     assert limits(cluster) == {0}
     assert cluster.leader.node.state.level == PREVIEW_LEVELS.highest
+
+
+@pytest.mark.parametrize(("size", "limit"), [(MIB, SAFE_FOR_SMALL), (20 * MIB, 0)])
+def test_a_recovered_cluster_gets_a_limit_if_that_leaves_room(size, limit):
+    cluster = Cluster(1)
+    assert ask(cluster, "SETRANGE", "k", size, "x") == size + 1
+    cluster.crash(cluster[1])
+    member = Member(NodeId(1), "peer:1", "client:1", data_id="new")
+    make_new_cluster(cluster[1].disk.files, cluster_id="recovered", member=member)
+    cluster.memories = {1: SMALL}
+    cluster.restart(cluster[1])
+    assert limits(cluster) == {limit}
 
 
 @pytest.mark.parametrize("chosen", [0, 5 * MIB])

@@ -19,6 +19,13 @@ from quorate.raft.server_state import ServerState
 from quorate.storage.identity import Identity
 
 
+def _is_first_start_with_data(identity: Identity, last_index: int) -> bool:
+    """Whether `quorate recover` or `restore` has made the directory, and no node has run on it."""
+    if identity.foundation is not None:
+        return last_index == identity.foundation.index
+    return identity.boot == 1 and last_index > 0
+
+
 class DefaultLimit:
     """Decides once, when this node first leads, and repeats its write until that is answered.
 
@@ -52,8 +59,7 @@ class DefaultLimit:
         self._memories = {raft.me: memory_bytes}
         self._founders = {member.id for member in identity.members}
         self._index_at_start = raft.last_index
-        foundation = identity.foundation
-        self._is_restored = foundation is not None and raft.last_index == foundation.index
+        self._is_restored = _is_first_start_with_data(identity, raft.last_index)
         self._has_decided = not memory_bytes and self._chosen is None
         self._computed = 0  # the limit that this node has derived from the voters, if it has
         self._wanted: int | None = None
@@ -89,24 +95,21 @@ class DefaultLimit:
             self._slot = self._gateway.write_first(command, now)
 
     def _decide(self, last_applied: int) -> None:
+        if self._is_restored and last_applied < self._index_at_start:
+            return  # its level and the size of its data are not known yet
         if self._gateway.level < WORK_LEVEL:
             self._is_restored = False  # if it gets that level, it is an upgraded cluster
             return
-        if self._is_restored and last_applied < self._index_at_start:
-            return  # the size of its data is not known yet
         self._has_decided = True
         if self._chosen is not None:
             self._wanted = self._chosen
-        elif self._is_unused() or (self._is_restored and self._may_limit_restored()):
+        elif self._is_unused() or (self._is_restored and self._has_room()):
             self._wanted = self._computed = self._safe_limit
 
     def _is_unused(self) -> bool:
         raft = self._raft
         log = map(raft.entry_at, range(1, raft.last_index + 1))
         return raft.log_start.index == 0 and not any(map(has_writes, log))
-
-    def _may_limit_restored(self) -> bool:
-        return not self._measure().max_memory and self._has_room()
 
     def _has_room(self) -> bool:
         """Whether the data could still grow by a quarter below the limit."""
