@@ -98,6 +98,14 @@ def test_longest_stalled_is_evicted_first():
     assert memory.take_evicted(1000) == []
 
 
+def test_sending_a_pipeline_is_progress():
+    memory = ClientMemory(LIMITS)
+    memory.set_unsent(1, 120, now=0)
+    memory.note_progress(1, now=40)
+    assert memory.take_evicted(89) == []
+    assert memory.take_evicted(90) == [1]
+
+
 def test_growing_replies_are_no_progress():
     memory = ClientMemory(LIMITS)
     memory.set_unsent(1, 60, now=0)

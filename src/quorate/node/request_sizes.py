@@ -36,4 +36,4 @@ def longest_word(words: list[bytes]) -> int:
     """Returns its length; 0 if there is none."""
     if len(words) <= PART_WORDS:
         return max(map(len, words), default=0)
-    return max(max(map(len, part)) for part in in_parts(words, PART_WORDS))
+    return max([max(map(len, part)) for part in in_parts(words, PART_WORDS)])

@@ -24,6 +24,8 @@ LEAST_READ_BYTES = 16 * 1024
 """Without room in memory, so much is read from the file at a time."""
 LOG_RESERVE_BYTES = 256 * 1024 * 1024
 """Space that stays free for the log, beside that for a snapshot."""
+_GROWTH_BYTES = 8 * 1024 * 1024
+"""The free space is looked at whenever the file has grown by this much."""
 
 
 class _File:
@@ -32,13 +34,16 @@ class _File:
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._file: IO[bytes] | None = None
+        self._allowed_bytes = 0
 
     def write(self, place: int, data: bytes) -> bool:
         """Returns whether the block was written. The file takes at most half of the spare space."""
         offset = place * BLOCK_BYTES
-        spare = (free_bytes(self._directory) or 0) - LOG_RESERVE_BYTES - resident_bytes()
-        if offset >= spare:
-            return False
+        if offset >= self._allowed_bytes:
+            spare = (free_bytes(self._directory) or 0) - LOG_RESERVE_BYTES - resident_bytes()
+            if offset + _GROWTH_BYTES > spare:
+                return False
+            self._allowed_bytes = offset + _GROWTH_BYTES
         try:
             if self._file is None:
                 self._file = tempfile.TemporaryFile(buffering=0, dir=self._directory)  # noqa: SIM115
@@ -54,6 +59,7 @@ class _File:
             raise StorageError(f"cannot read a file in {self._directory}: {error}") from error
 
     def close(self) -> None:
+        self._allowed_bytes = 0
         if self._file is not None:
             self._file.close()
             self._file = None
