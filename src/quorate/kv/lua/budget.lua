@@ -1,15 +1,16 @@
 -- The budget of a run from level 7 on, in units of about 10 nanoseconds, and its end by a limit.
 local sandbox = ...
-local error, sethook = error, debug.sethook
+local error, insert, sethook = error, table.insert, debug.sethook
 
 local PERIOD, PERIOD_UNITS = 400, 500
-local CHECKPOINT_UNITS = 50000
+local CHECKPOINT_UNITS, STACK_UNITS = 50000, 4000
+local BYTES_PER_UNIT, SMALL_UNITS = 8, 8192 -- less memory is left to the next checkpoint
 local SPENT = "the budget is spent" -- `script_host.py` has the text for clients
 
--- The hook may interrupt `charge`, so only `charge` changes `left`, and all else adds to `counted`.
+-- The hook may interrupt a change to `left`, so all that it leads to adds to `counted` instead.
 -- The next checkpoint is due when `left` falls below `mark`.
 local left, counted, mark = math.huge, 0, 0
-local period_price, reason = PERIOD_UNITS, nil
+local period_price, reason, opened, claimed = PERIOD_UNITS, nil, 0, 0
 
 -- Ends the run. All that catches errors calls `charge`, which raises this one again.
 local function halt(why)
@@ -28,22 +29,36 @@ local function charge(units)
   if not (left >= mark) then checkpoint() end
 end
 
+-- Like `charge`, for work that takes memory with each unit.
+function sandbox.allocate(units)
+  left = left - units
+  if not (left >= mark) then checkpoint() end
+  if units > SMALL_UNITS then sandbox.make_room(units * BYTES_PER_UNIT) end
+  claimed = claimed + units
+end
+
 local function hook()
   counted, mark = counted + period_price, mark + period_price
   if left < mark then checkpoint() end
 end
 
--- Charges work that was done where no hook runs.
-function sandbox.count(units)
-  counted, mark = counted + units, mark + units
+-- The stack of one coroutine is bounded, but a script may fill many.
+local function coroutine_hook()
+  claimed = claimed + STACK_UNITS
+  hook()
+end
+
+-- Charges a survey, which runs without a hook. It is no part of `units_spent`.
+function sandbox.charge_survey(units)
+  counted, mark, opened = counted + units, mark + units, opened - units
 end
 
 -- Counts the instructions of a new coroutine. Each period is paid at its start.
 function sandbox.watch(thread)
   local threads = sandbox.threads
   left = left - period_price
-  threads[#threads + 1] = thread
-  sethook(thread, hook, "", PERIOD)
+  insert(threads, thread) -- in one instruction, for a survey changes the list
+  sethook(thread, #threads == 1 and hook or coroutine_hook, "", PERIOD)
   return thread
 end
 
@@ -56,8 +71,16 @@ function sandbox.units_left()
   return left - counted
 end
 
+function sandbox.units_spent()
+  return opened - left + counted
+end
+
+function sandbox.claimed_bytes()
+  return claimed * BYTES_PER_UNIT
+end
+
 function sandbox.open_budget(units)
-  left, period_price, reason = units, PERIOD_UNITS, nil
+  left, period_price, reason, opened, claimed = units, PERIOD_UNITS, nil, units, 0
   mark = units > CHECKPOINT_UNITS and units - CHECKPOINT_UNITS or 0
 end
 

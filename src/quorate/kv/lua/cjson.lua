@@ -90,7 +90,7 @@ local function new_library(holder)
   end
 
   function library.new()
-    sandbox.charge(400)
+    sandbox.allocate(400)
     local own = {}
     return new_library(function() return own end)
   end

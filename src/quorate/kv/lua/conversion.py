@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from quorate.kv.doubles import format_double
-from quorate.kv.lua.similar_strings import SimilarStrings
+from quorate.kv.lua.similar_strings import HASHED_BYTES, SimilarStrings
 from quorate.kv.replies import (
     OK,
     DoubleText,
@@ -25,8 +25,6 @@ _DOUBLE_UNITS: Final = 300
 _MAX_LINE_BYTES: Final = 8000
 ITEM_BYTES: Final = 100
 _TABLE_BYTES: Final = 200
-_MOST_AT_ONCE: Final = 120_000
-"""Level 6 cannot pay for more items. How a table is filled decides its layout."""
 _LONG: Final = 2**63
 _EXACT: Final = 2**53
 _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
@@ -60,6 +58,8 @@ def read_result(items: Iterator[Any]) -> Reply:
     item = next(items)
     if type(item) is bytes:
         return item
+    if type(item) is int and -_EXACT < item < _EXACT:
+        return item
     if item is False:
         return None
     if item is not True:  # beyond the range, as Redis on x86
@@ -90,24 +90,25 @@ def as_line(text: bytes) -> str:
 
 
 def lua_bytes(reply: Reply) -> int:
-    """Returns about the memory of a reply in Lua, and of its conversion."""
-    if isinstance(reply, bytes):
-        return ITEM_BYTES + len(reply)
-    if isinstance(reply, Shaped):
-        return lua_bytes(reply.items)
-    if isinstance(reply, (list, tuple)):
-        return _TABLE_BYTES + sum(sum(map(lua_bytes, part)) for part in in_parts(reply))
-    return ITEM_BYTES
+    """Returns about the memory in Lua of a reply that is no string, and of its conversion."""
+    if not isinstance(reply, (list, tuple)):
+        return lua_bytes(reply.items) if isinstance(reply, Shaped) else ITEM_BYTES
+    if len(reply) > PART_ITEMS:
+        return sum(map(lua_bytes, in_parts(reply)))
+    size = _TABLE_BYTES
+    for item in reply:
+        size += ITEM_BYTES + len(item) if type(item) is bytes else lua_bytes(item)
+    return size
 
 
-def new_table(table_from: Callable[[Any], Any], content: _Content) -> object:
-    """Returns a table of Lua. A large one is filled with pause points."""
-    if len(content) <= _MOST_AT_ONCE:
+def new_table(table_from: Callable[[Any], Any], most_at_once: int, content: _Content) -> object:
+    """Returns a table of Lua. A large one is filled with pause points: strings may be slow."""
+    if len(content) <= most_at_once:
         return table_from(content)
     table = table_from(())
     entries = content.items() if isinstance(content, dict) else enumerate(content, 1)
     for number, (key, value) in enumerate(entries):
-        if number % PART_ITEMS == 0:
+        if number % most_at_once == 0:
             pause_point()
         table[key] = value
     return table
@@ -121,10 +122,10 @@ class Converter:
     """
 
     def __init__(
-        self, table_from: Callable[[Any], Any], strings: SimilarStrings, budget: float, resp: int
+        self, new_table: Callable[[Any], object], strings: SimilarStrings, budget: float, resp: int
     ) -> None:
         self.units = 0
-        self._table_from = table_from
+        self._new_table = new_table
         self._strings = strings
         self._budget = budget
         self._is_resp3 = resp == 3
@@ -175,8 +176,17 @@ class Converter:
     def _items(self, replies: Sequence[Reply]) -> list[object]:
         if len(replies) > PART_ITEMS:
             return [item for part in in_parts(replies) for item in self._items(part)]
-        return [self.convert(reply) for reply in replies if self.units <= self._budget]
+        items: list[object] = []
+        for reply in replies:
+            if self.units > self._budget:
+                break
+            if type(reply) is bytes and len(reply) < HASHED_BYTES:  # saves two calls
+                self.units += ITEM_UNITS + len(reply) // BYTES_PER_UNIT
+                items.append(reply)
+            else:
+                items.append(self.convert(reply))
+        return items
 
     def _table(self, content: _Content) -> object:
         self.units += _TABLE_UNITS
-        return new_table(self._table_from, content) if self.units <= self._budget else False
+        return self._new_table(content) if self.units <= self._budget else False

@@ -6,7 +6,7 @@ local arguments, charge, fail = sandbox.arguments, sandbox.charge, sandbox.fail
 local join, format_float = sandbox.bytes.join, sandbox.python.format_float
 local char, find, format, gsub = string.char, string.find, string.format, string.gsub
 local match, rep, sub, select = string.match, string.rep, string.sub, select
-local frexp, huge = math.frexp, math.huge
+local allocate, frexp, huge = sandbox.allocate, math.frexp, math.huge
 
 local TWO_31, TWO_32 = 0x80000000, 4294967296
 local MAX_DIRECTIVE = 12 -- bytes after "%": flags, width, precision, letter, and one too many
@@ -77,7 +77,7 @@ local function text(value, flags, width, precision)
 end
 
 local function quoted(value)
-  charge(20 + 2 * #value)
+  allocate(20 + 2 * #value)
   return format("%q", value)
 end
 

@@ -20,6 +20,7 @@ class Rules(NamedTuple):
         max_compile_steps: of one text.
         max_words: of one `redis.call`.
         max_repetitions: in a pattern.
+        most_at_once: items that are put into a table without a pause. It decides their layout.
         counts_memory: whether memory has a limit of its own.
     """
 
@@ -30,6 +31,7 @@ class Rules(NamedTuple):
     max_compile_steps: int
     max_words: int
     max_repetitions: int
+    most_at_once: int
     counts_memory: bool
 
 
@@ -41,16 +43,18 @@ LEVEL_6: Final = Rules(
     max_compile_steps=140_000,
     max_words=7_990,
     max_repetitions=200,
+    most_at_once=2**31,
     counts_memory=False,
 )
 LEVEL_7: Final = Rules(
-    first_files=("budget", "memory", "long_calls"),
+    first_files=("budget", "memory", "long_calls", "removals"),
     last_files=("survey",),
     units_per_step=8,
     max_source_bytes=2 * 1024 * 1024,
     max_compile_steps=1_500_000,
     max_words=1_000_000,
     max_repetitions=5_000,
+    most_at_once=128,
     counts_memory=True,
 )
 

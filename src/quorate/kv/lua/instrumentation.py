@@ -27,11 +27,15 @@ _PLAIN: Final = frozenset(
 )
 
 
-def instrument(function: Function, work: Work) -> int:
-    """Changes a function and those inside it. Returns the length of the longest code."""
+def instrument(function: Function, work: Work, *, holds_varargs: bool) -> int:
+    """Changes a function and those inside it. Returns the length of the longest code.
+
+    With `holds_varargs`, a function shows its `...` to `survey.lua`, which could not find them.
+    """
     work.spend(_INSTRUCTION_STEPS * len(function.code))
-    _Rewriter(function, work).rewrite()
-    return max([len(function.code), *(instrument(child, work) for child in function.children)])
+    _Rewriter(function, work).rewrite(holds_varargs=holds_varargs)
+    inner = [instrument(child, work, holds_varargs=holds_varargs) for child in function.children]
+    return max([len(function.code), *inner])
 
 
 def _is_open(word: int) -> bool:
@@ -55,9 +59,11 @@ class _Rewriter:
         self._moved_parameters = 0
         self._constants: dict[bytes | int, int] = {}
 
-    def rewrite(self) -> None:
+    def rewrite(self, *, holds_varargs: bool) -> None:
         function = self._function
         code = self._move_parameters() + self._on_entry()
+        if holds_varargs and function.vararg_flags:
+            code += self._call_with_varargs(b"hold")
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
@@ -117,7 +123,7 @@ class _Rewriter:
         is_single = b - 1 == 1  # then the registers above may be in use
         base = self._scratch if is_single else a
         code = [
-            *self._charge_varargs(),
+            *self._call_with_varargs(b"varargs"),
             wide(op.GETGLOBAL, base, self._constant(b"?select")),
             wide(op.LOADK, base + 1, self._constant(self._moved_parameters + 1)),
             instruction(op.VARARG, base + 2),
@@ -126,9 +132,9 @@ class _Rewriter:
         self._work.spend(_ADDED_STEPS * len(code))
         return [*code, instruction(op.MOVE, a, base)] if is_single else code
 
-    def _charge_varargs(self) -> list[int]:
+    def _call_with_varargs(self, name: bytes) -> list[int]:
         copy = instruction(op.VARARG, self._scratch + 1)
-        return [self._guard(b"varargs"), copy, instruction(op.CALL, self._scratch, 0, 1)]
+        return [self._guard(name), copy, instruction(op.CALL, self._scratch, 0, 1)]
 
     def _on_entry(self) -> list[int]:
         """Pays for the frame, and for the table `arg` of Lua 5.0."""
@@ -196,7 +202,7 @@ class _Rewriter:
         units = self._price(code[end])
         added = self._charge(units) if units else []
         if code[start] & op.OPCODE_MASK == op.VARARG:
-            added += self._charge_varargs()
+            added += self._call_with_varargs(b"varargs")
         opcode, a, b, _ = fields(code[end - 1])
         if opcode == op.TAILCALL:
             # A library function needs the frame of its caller, for the line of an error.

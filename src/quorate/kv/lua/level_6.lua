@@ -1,9 +1,10 @@
--- What level 6 has in place of `budget.lua`, `memory.lua` and `long_calls.lua`: one budget for work
--- and memory, in units of about 10 nanoseconds or 8 bytes.
+-- What level 6 has in place of the other `first_files` in `host.py`. It has one budget for work and
+-- memory, in units of about 10 nanoseconds or 8 bytes.
 local sandbox = ...
-local error, sethook = error, debug.sethook
+local error, sethook, type, rawget = error, debug.sethook, type, rawget
 
 local PERIOD, PERIOD_UNITS = 400, 500
+local MAX_ARRAY, USAGE_UNITS, REBUILD_UNITS, ASSUMED_INTERVAL = 0x40000, 40, 1.5, 12
 local SPENT = "script exceeds its budget of work and memory: do less in one script"
 
 local left, period_price, reason = math.huge, PERIOD_UNITS, nil
@@ -58,6 +59,54 @@ function sandbox.close_budget()
   local units = left - counted
   left, counted = math.huge, 0
   return units, reason or units < 0 and SPENT or nil
+end
+
+local function may_be_in_array(key)
+  return type(key) == "number" and key >= 1 and key <= MAX_ARRAY
+end
+
+-- Describes a table from its first removal on. `emptied` has keys that are known to keep a slot.
+local function new_usage(target)
+  local size, has_array = 0, false
+  for key in sandbox.traverse(target) do
+    size, has_array = size + 1, has_array or may_be_in_array(key)
+  end
+  charge(USAGE_UNITS)
+  return { size = size, has_array = has_array, emptied = false }
+end
+
+-- Lua builds a table again when its unused slots run out, with a power of two of them. If entries
+-- come and go, it does not grow by that, so a nearly full table is built again and again. Returns
+-- the share of one new key. How full a table with an array part is, is not known.
+local function rebuilding_price(usage)
+  if usage.size < 1 then return 0 end -- stores by way of `__newindex` are not counted
+  local _, bits = math.frexp(usage.size)
+  local interval = math.ldexp(1, bits) - usage.size
+  if usage.has_array and interval > ASSUMED_INTERVAL then interval = ASSUMED_INTERVAL end
+  return REBUILD_UNITS * usage.size / interval
+end
+
+-- Comes before a store of nil, and before any store into a table that has had one.
+function sandbox.note_store(target, key, value)
+  if type(target) ~= "table" or key == nil or key ~= key then return end
+  local run, is_absent = sandbox.run, rawget(target, key) == nil
+  if not is_absent and value ~= nil then return end
+  local usage = run.usages[target] or new_usage(target)
+  run.usages[target] = usage
+  if not is_absent then
+    usage.size = usage.size - 1
+  elseif not (usage.emptied and usage.emptied[key]) then
+    local extends_list = key == usage.size + 1
+    if usage.emptied and not extends_list then charge(rebuilding_price(usage)) end
+    usage.emptied, usage.has_array = false, usage.has_array or may_be_in_array(key)
+  end
+  if value == nil then
+    run.removed[target] = (run.removed[target] or 0) + 1
+    usage.emptied = usage.emptied or {}
+    usage.emptied[key] = true
+  else
+    usage.size = usage.size + 1
+  end
 end
 
 sandbox.charge, sandbox.allocate, sandbox.halt, sandbox.skip = charge, charge, halt, string.match

@@ -7,7 +7,7 @@ local select, floor, min = select, math.floor, math.min
 
 local PART_BYTES, PART_ITEMS = 262144, 16384
 local MAX_STACKED_WORDS = 7990 -- lupa needs the rest of the 8,000 slots that a C function has
-local MAX_SAMPLED_BYTES = 131072 -- see `similar_strings.py`
+local MAX_SAMPLED_BYTES = sandbox.MAX_SAMPLED_BYTES
 
 function table.concat(list, separator, first, last)
   first, last = first or 1, last or #list

@@ -3,12 +3,10 @@
 -- The work of a run bounds what it has allocated. When that bound says that the limit may be
 -- reached, `survey.lua` counts what the script still holds, and collects the rest.
 local sandbox = ...
-local python, charge, units_left = sandbox.python, sandbox.charge, sandbox.units_left
+local python = sandbox.python
 local create, resume = coroutine.create, coroutine.resume
 
--- Bytes for each unit: of any work, of `allocate`, and of work that may fill many stacks.
-local WORK_BYTES, ALLOCATED_BYTES, STACK_BYTES = 2, 8, 64
-local SMALL_UNITS = 8192 -- left to the next checkpoint
+local WORK_BYTES = 2 -- what any work may allocate with each unit
 local MIN_GARBAGE_BYTES, GARBAGE_RATIO = 64 * 1024 * 1024, 4
 
 local function finish(succeeded, ...)
@@ -26,29 +24,29 @@ end
 -- A survey has to find the function of a coroutine that has not begun.
 function coroutine.create(body)
   local thread, run = create(body), sandbox.run
-  if run then
-    run.bodies = run.bodies or {}
-    run.bodies[thread] = body
-  end
+  run.bodies = run.bodies or {}
+  run.bodies[thread] = body
   return thread
 end
+sandbox.create_thread = create
 
--- Returns a bound for all that the run has allocated so far.
-local function allocated_bytes(run, command_units, reply_bytes)
-  local units = run.units - units_left() - command_units
-  return units * (run.bodies and STACK_BYTES or WORK_BYTES) + run.allocated * ALLOCATED_BYTES
-    + reply_bytes
+-- Returns a bound for all that the run has allocated so far. It is a pause point.
+local function allocated_bytes()
+  local command_units, reply_bytes = python.checkpoint()
+  local units = sandbox.units_spent() - command_units
+  return units * WORK_BYTES + sandbox.claimed_bytes() + reply_bytes
 end
 
--- Ends the run unless this many more bytes fit. It is a pause point.
+-- Ends the run unless this many more bytes fit. A run may pass its limit by a quarter unnoticed:
+-- near the limit it would else do nothing but surveys.
 function sandbox.make_room(bytes)
-  local run, command_units, reply_bytes = sandbox.run, python.checkpoint()
-  local limit, held = run.max_bytes, run.held_bytes
-  local grown = allocated_bytes(run, command_units, reply_bytes) - run.surveyed_bytes + bytes
-  local allowed = math.min(limit - held, math.max(MIN_GARBAGE_BYTES, GARBAGE_RATIO * held))
-  if grown > math.max(allowed, limit / GARBAGE_RATIO) then
-    run.held_bytes = bytes > limit and 0 or sandbox.uncounted(sandbox.survey, limit - bytes)
-    run.surveyed_bytes = allocated_bytes(run, command_units, reply_bytes)
+  local run, allocated = sandbox.run, allocated_bytes()
+  local limit, held = run.max_bytes, run.held_bytes or 0
+  local room = math.max(limit - held, limit / 4)
+  local allowed = math.min(room, MIN_GARBAGE_BYTES + GARBAGE_RATIO * held)
+  if allocated - (run.surveyed_bytes or 0) + bytes > allowed then
+    run.surveyed_bytes = allocated
+    run.held_bytes = bytes > limit and 0 or sandbox.survey(limit - bytes)
     if run.held_bytes + bytes > limit then sandbox.halt(python.too_much_memory(limit)) end
   end
   python.check_memory(bytes)
@@ -59,12 +57,4 @@ function sandbox.make_room_for_reply(bytes)
   local fits, problem = pcall(sandbox.make_room, bytes)
   if not fits then pcall(sandbox.halt, problem) end
   return fits
-end
-
--- Like `charge`, for work that makes 8 bytes with each unit.
-function sandbox.allocate(units)
-  charge(units)
-  if units > SMALL_UNITS then sandbox.make_room(units * ALLOCATED_BYTES) end
-  local run = sandbox.run
-  run.allocated = run.allocated + units
 end

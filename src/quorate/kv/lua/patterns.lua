@@ -72,7 +72,7 @@ local function read_set(source, at, code, following)
     at = at + (code == PERCENT and 2 or 1)
     code = byte(source, at)
   until code == CLOSE_SET
-  charge(40)
+  allocate(40)
   local set = { source = source, first = first, last = at - 1, is_negated = is_negated }
   set.text = false
   return setmetatable(set, BRACKETS), at + 1

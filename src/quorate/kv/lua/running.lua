@@ -1,7 +1,7 @@
 -- Closes the libraries, and runs scripts and functions. Loaded last.
 local sandbox = ...
 local freeze, flatten, text_of = sandbox.freeze, sandbox.flatten, sandbox.text_of
-local create, resume = coroutine.create, coroutine.resume
+local create, resume = sandbox.create_thread or coroutine.create, coroutine.resume
 
 local MAX_UNPACKED, MIN_GARBAGE_KIB, STEP_KIB = 1000, 512, 8
 
@@ -109,9 +109,8 @@ local function run(task, body, longest_code, units, max_bytes, name, keys, argum
   -- A new coroutine has a new stack, which overflows at the same depth every time.
   local thread = sandbox.watch(create(tasks[task]))
   sandbox.run = {
-    thread = thread, environment = script_environment, longest_code = longest_code,
-    resp = 2, widest = 0, passes = 0, removed = {}, usages = {}, bytes_by_length = {},
-    units = units, max_bytes = max_bytes, allocated = 0, held_bytes = 0, surveyed_bytes = 0,
+    thread = thread, environment = script_environment, longest_code = longest_code, resp = 2,
+    max_bytes = max_bytes, widest = 0, passes = 0, removed = {}, usages = {}, bytes_by_length = {},
   }
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end

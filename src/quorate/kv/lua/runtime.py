@@ -14,6 +14,7 @@ from quorate.kv.lua import compiler, elementary, printing
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     ITEM_BYTES,
+    ITEM_UNITS,
     Converter,
     as_line,
     error_text,
@@ -24,9 +25,9 @@ from quorate.kv.lua.conversion import (
     word_of,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
-from quorate.kv.lua.similar_strings import SimilarStrings
-from quorate.kv.replies import OK, ErrorReply, Reply
-from quorate.slices import in_parts, pause_point
+from quorate.kv.lua.similar_strings import HASHED_BYTES, MAX_SAMPLED_BYTES, SimilarStrings
+from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
+from quorate.slices import pause_point
 
 _CORE: Final = ("errors", "values", "arguments", "tables", "guards", "base", "loading")
 _LIBRARIES: Final = (
@@ -105,6 +106,7 @@ class Runtime:
             attribute_filter=_no_attribute,
         )
         self._table = self._lua.table_from
+        self._new_table = partial(new_table, self._table, rules.most_at_once)
         self._units_per_step = rules.units_per_step
         self._counts_memory = rules.counts_memory
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
@@ -119,6 +121,7 @@ class Runtime:
                 b"globals": self._table(),
                 b"run": self._table(),
                 b"UNITS_PER_STEP": rules.units_per_step,
+                b"MAX_SAMPLED_BYTES": MAX_SAMPLED_BYTES,
                 b"MAX_WORDS": rules.max_words,
                 b"MAX_REPETITIONS": rules.max_repetitions,
             }
@@ -140,6 +143,7 @@ class Runtime:
             b"checkpoint": self._checkpoint,
             b"add_string": self._strings.add,
             b"add_huge_string": self._strings.add_huge,
+            b"note_string": self._strings.note,
             b"clear_strings": self._strings.clear,
         }
 
@@ -208,21 +212,23 @@ class Runtime:
         self, keys: Sequence[bytes], arguments: Sequence[bytes]
     ) -> tuple[int, object, object]:
         """Returns the budget that is left, `KEYS` and `ARGV`."""
-        host, count = self._host, len(keys) + len(arguments)
-        size = sum(map(len, keys)) + sum(map(len, arguments))
+        host, words = self._host, [*keys, *arguments]
+        size = sum(map(len, words))
         units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
-        units -= _ARGUMENT_UNITS * count + size // BYTES_PER_UNIT
-        self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * count
+        units -= _ARGUMENT_UNITS * len(words) + size // BYTES_PER_UNIT
+        self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * len(words)
         if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
             if self._reply_bytes > host.max_bytes:
                 raise LimitError(_too_much_memory(host.max_bytes).decode())
             _check_memory(_SPARE_BYTES + self._reply_bytes)
-        for part in in_parts((*keys, *arguments)):
-            for word in part:
+        for word in words:
+            if units >= 0 and len(word) >= HASHED_BYTES:
                 units -= self._strings.add(word)
-                if units < 0:  # the run ends at once
-                    return units, self._table(), self._table()
-        return units, new_table(self._table, keys), new_table(self._table, arguments)
+                if self._reply_bytes > _SMALL_BYTES:
+                    pause_point()
+        if units < 0:  # the run ends at once
+            keys = arguments = ()
+        return units, self._new_table(keys), self._new_table(arguments)
 
     def _call(
         self, left: float, resp: int, *values: bytes | float
@@ -240,17 +246,19 @@ class Runtime:
         self._command_units += units
         if type(reply) is int:
             return units, None, float(reply)
-        if reply == OK:
+        if reply is OK or (type(reply) is SimpleString and reply == OK):
             return units, b"ok", b"OK"
-        if self._counts_memory:
-            size = lua_bytes(reply)
-            if size > _SMALL_BYTES and not self._make_room(size):
-                return units, None, None
-            self._reply_bytes += size
+        if reply is None:
+            return units + ITEM_UNITS, None, None if resp == 3 else False
+        size = ITEM_BYTES + len(reply) if type(reply) is bytes else lua_bytes(reply)
+        if size > _SMALL_BYTES and self._counts_memory and not self._make_room(size):
+            return units, None, None
+        self._reply_bytes += size
         if type(reply) is bytes:
             return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
-        converter = Converter(self._table, self._strings, left - units, resp)
+        converter = Converter(self._new_table, self._strings, left - units, resp)
         value = converter.convert(reply)
+        self._command_units += converter.units
         return units + converter.units, b"err" if type(reply) is ErrorReply else None, value
 
     def _may_call(self, left: float, *values: bytes | float) -> tuple[int, bool | None]:

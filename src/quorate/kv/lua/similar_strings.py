@@ -7,8 +7,8 @@ of 32 bytes or more it hashes only some bytes, so records that differ in a count
 from typing import Final
 from zlib import crc32
 
-_HASHED_BYTES: Final = 32
-_MAX_SAMPLED_BYTES: Final = 128 * 1024
+HASHED_BYTES: Final = 32
+MAX_SAMPLED_BYTES: Final = 128 * 1024
 _HUGE_BYTES_PER_UNIT: Final = 256
 _COUNT_UNITS: Final = 30
 _COUNTED_BYTES_PER_UNIT: Final = 32
@@ -32,20 +32,27 @@ class SimilarStrings:
     def add(self, text: bytes) -> int:
         """Returns the units for making a string."""
         size = len(text)
-        if size < _HASHED_BYTES:
+        if size < HASHED_BYTES:
             return 0
-        if size > _MAX_SAMPLED_BYTES:
+        if size > MAX_SAMPLED_BYTES:
             return self.add_huge(size) if self._counts_huge else 0
-        step = size // _HASHED_BYTES + 1
-        key, checksum = size.to_bytes(3) + text[: step - 2 : -step], crc32(text)
-        similar, count = self._checksums.setdefault(key, checksum), 1
-        if similar != checksum:
-            if isinstance(similar, int):
-                similar = self._checksums[key] = {similar}
-            similar.add(checksum)
-            count = len(similar)
-        comparing = count * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
+        comparing = self.note(text)[0] * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
         return _COUNT_UNITS + size // _COUNTED_BYTES_PER_UNIT + comparing
+
+    def note(self, text: bytes) -> tuple[int, bool]:
+        """Returns how many strings have the hash of this one, and whether it is new."""
+        size = len(text)
+        step = size // HASHED_BYTES + 1
+        key, checksum = size.to_bytes(3) + text[: step - 2 : -step], crc32(text)
+        similar = self._checksums.get(key)
+        if similar is None or similar == checksum:
+            self._checksums[key] = checksum
+            return 1, similar is None
+        if isinstance(similar, int):
+            similar = self._checksums[key] = {similar}
+        is_new = checksum not in similar
+        similar.add(checksum)
+        return len(similar), is_new
 
     def add_huge(self, size: int) -> int:
         """Like `add`, for a string that is too long to look at: all of its length count."""

@@ -1,7 +1,7 @@
 -- Counts by formula the memory that a script can reach, and collects all other memory.
 --
 -- It runs only at counted points, because a collection shrinks stacks and forgets removed keys,
--- which a script could notice. All that was reached is held meanwhile, so weak tables lose nothing.
+-- which a script could notice. The entries of weak tables are held meanwhile.
 local sandbox = ...
 local python, pause = sandbox.python, sandbox.python.pause
 local getinfo, getlocal, getupvalue = debug.getinfo, debug.getlocal, debug.getupvalue
@@ -9,12 +9,14 @@ local type, next, metatable_of = type, next, debug.getmetatable
 
 -- An object has its entry in `seen` included, and a long string that in `similar_strings.py`.
 local OBJECT_BYTES = { string = 80, table = 120, ["function"] = 100, thread = 1200 }
-local ITEM_BYTES, FIELD_BYTES, FRAME_BYTES, LONG_STRING_BYTES = 24, 56, 80, 160
+local ITEM_BYTES, FIELD_BYTES, FRAME_BYTES, LONG_STRING_BYTES = 24, 56, 80, 240
 local SURVEY_UNITS, VALUE_UNITS, OBJECT_UNITS, PAUSE_UNITS = 100000, 10, 30, 30000
-local HASHED_BYTES, MAX_TAIL_CALLS, SMALL_RESULT_BYTES = 32, 100, 65536
+local HOLD_UNITS, LONG_STRING_UNITS, PROBE_UNITS = 40, 150, 80
+local CODE_BYTES_PER_STEP, COPIES_OF_SOURCE, FEW_SLOTS = 4, 6, 64
+local HASHED_BYTES, MAX_SIMILAR, MAX_TAIL_CALLS, SMALL_RESULT_BYTES = 32, 32, 100, 65536
 
--- What a run notes about objects, with the object as the key.
-local NOTES = { "bodies", "last_keys", "links", "names", "removed", "usages" }
+-- What a run notes about objects. They are the keys, so the order of these tables must not matter.
+local NOTES = { "bodies", "last_keys", "links", "names", "removed", "usages", "varargs" }
 
 -- The libraries. They hold leftovers of earlier runs, which must not count.
 local permanent = {}
@@ -42,12 +44,37 @@ local function depth_of(thread)
   return high
 end
 
--- Returns the bytes and the units of all that the run reaches, and the set of its objects. It stops
--- beyond `max_bytes` or the budget.
+-- Returns the slots that a constructor has filled with nil. `next` takes any key of the array part.
+local function empty_slots(entries, length, widest)
+  local slots, probe = 0, 2 * length + FEW_SLOTS
+  while probe <= widest and rawget(entries, probe) == nil and pcall(next, entries, probe) do
+    slots, probe = probe, 2 * probe
+  end
+  return slots
+end
+
+-- Returns the bytes and the units of all that the run reaches, the set of its objects, and the
+-- number of frames of each function with `...`. It stops beyond `max_bytes` or the budget.
 local function walk(run, max_bytes)
-  local seen, waiting, count = { [coroutine.running()] = true }, {}, 0
-  local bytes, units, pause_at, max_units = 0, SURVEY_UNITS, 0, sandbox.units_left()
-  local is_over = false
+  local seen, waiting, count = { [coroutine.running()] = true, [run] = true }, {}, 0
+  local kept = {} -- the values of weak tables
+  run.kept = kept
+  for _, name in ipairs(NOTES) do seen[run[name] or run] = true end
+  local bytes, units, pause_at = run.code_bytes or 0, SURVEY_UNITS, 0
+  local max_units, is_over, held = sandbox.units_left(), false, {}
+
+  -- Many strings with one hash would make `seen` slow.
+  local function reach_long_string(text)
+    local similar, is_new = 1, true
+    if #text > sandbox.MAX_SAMPLED_BYTES then
+      python.add_huge_string(#text)
+    else
+      similar, is_new = python.note_string(text)
+      units = units + LONG_STRING_UNITS + #text / 16
+    end
+    if is_new then bytes = bytes + LONG_STRING_BYTES + #text end
+    if similar <= MAX_SIMILAR then seen[text] = true end
+  end
 
   local function reach(value)
     units = units + VALUE_UNITS
@@ -58,19 +85,19 @@ local function walk(run, max_bytes)
     local kind = type(value)
     local size = OBJECT_BYTES[kind]
     if not size or seen[value] or permanent[value] or is_over then return end
+    if kind == "string" and #value >= HASHED_BYTES then return reach_long_string(value) end
     seen[value], bytes, units = true, bytes + size, units + OBJECT_UNITS
-    if kind ~= "string" then
-      count = count + 1
-      waiting[count] = value
-    elseif #value < HASHED_BYTES then
+    if kind == "string" then
       bytes = bytes + #value
     else
-      bytes, units = bytes + #value + LONG_STRING_BYTES, units + python.add_string(value)
+      count = count + 1
+      waiting[count] = value
     end
   end
 
   local function visit_table(entries)
-    local length = 0
+    local length, metatable, usage = 0, metatable_of(entries), run.usages[entries]
+    local is_weak = metatable and rawget(metatable, "__mode")
     for key, value in next, entries do
       if key == length + 1 then
         length, bytes = key, bytes + ITEM_BYTES
@@ -79,10 +106,17 @@ local function walk(run, max_bytes)
         reach(key)
       end
       reach(value)
+      if is_weak then kept[#kept + 1] = value end
     end
-    local metatable, usage = metatable_of(entries), run.usages[entries]
+    if run.widest >= 2 * length + FEW_SLOTS then
+      local slots = empty_slots(entries, length, run.widest)
+      bytes, units = bytes + ITEM_BYTES * slots, units + PROBE_UNITS + slots
+    end
     if metatable then reach(metatable) end
-    if usage then reach(usage) end
+    if usage then -- the slots of removed entries may still be there
+      bytes = bytes + ITEM_BYTES * (usage.peak - usage.size)
+      reach(usage)
+    end
   end
 
   local function visit_function(closure)
@@ -92,6 +126,14 @@ local function walk(run, max_bytes)
       bytes = bytes + FIELD_BYTES
       reach(value)
     end
+  end
+
+  -- The calls of a function that are under way are taken to be its latest ones.
+  local function reach_varargs(closure)
+    local calls = run.varargs and run.varargs[closure]
+    if not calls then return end
+    held[closure] = (held[closure] or 0) + 1
+    reach(calls[#calls + 1 - held[closure]])
   end
 
   -- Each tail call has left a level without variables. To find a level, Lua walks down to it.
@@ -110,6 +152,7 @@ local function walk(run, max_bytes)
       if closure then frames, bytes = frames + 1, bytes + FRAME_BYTES end
       units = units + (index + 1) * frames / 8
       reach(closure)
+      reach_varargs(closure)
       if is_over then return end
     end
   end
@@ -123,11 +166,18 @@ local function walk(run, max_bytes)
     count = count - 1
     visit[type(object)](object)
   end
-  return bytes, units, seen
+  return bytes, units, seen, held
 end
 
-local function forget_others(run, seen)
+local function forget_others(run, seen, held)
   run.patterns = nil
+  for closure, calls in next, run.varargs or {} do
+    local latest = {}
+    for index = math.max(1, #calls + 1 - (held[closure] or 0)), #calls do
+      latest[#latest + 1] = calls[index]
+    end
+    run.varargs[closure] = latest
+  end
   for _, name in ipairs(NOTES) do
     local notes, count = run[name] or {}, 0
     for key in next, notes do
@@ -149,22 +199,45 @@ local function forget_others(run, seen)
   end
 end
 
+local function count_and_forget(max_bytes)
+  python.clear_strings()
+  local bytes, units, seen, held = walk(sandbox.run, max_bytes)
+  sandbox.charge_survey(units)
+  if bytes <= max_bytes and sandbox.units_left() >= 0 then
+    forget_others(sandbox.run, seen, held)
+    return bytes, true
+  end
+  return bytes, false
+end
+
 -- Returns the bytes that the run holds, or some number above `max_bytes`.
 function sandbox.survey(max_bytes)
-  python.clear_strings()
-  local bytes, units, seen = walk(sandbox.run, max_bytes)
-  sandbox.count(units)
-  if bytes <= max_bytes and sandbox.units_left() >= 0 then
-    forget_others(sandbox.run, seen)
-    sandbox.collect()
-  end
+  local bytes, is_complete = sandbox.uncounted(count_and_forget, max_bytes)
+  if is_complete then sandbox.uncounted(sandbox.collect) end
   return bytes
 end
 
--- The name of the locale, which the compiler puts aside, must not stay in a register.
+-- Lua does not show the values of `...` in a frame.
+function sandbox.guards.hold(...)
+  local count = select("#", ...)
+  if count == 0 then return end
+  local closure, values = getinfo(2, "f").func, { ... }
+  sandbox.allocate(HOLD_UNITS + 2 * count)
+  local run = sandbox.run
+  run.varargs = run.varargs or {}
+  run.varargs[closure] = run.varargs[closure] or {}
+  table.insert(run.varargs[closure], values)
+end
+
+-- The name of the locale, which the compiler puts aside, must not stay in a register. Code that a
+-- script has loaded counts until its end.
 local compile = sandbox.compile
-function sandbox.compile(...)
-  return sandbox.uncounted(compile, ...)
+function sandbox.compile(source, ...)
+  local run = sandbox.run
+  if run then sandbox.allocate(COPIES_OF_SOURCE * #source / 8) end
+  local steps, problem, body, longest = sandbox.uncounted(compile, source, ...)
+  if run and body then run.code_bytes = (run.code_bytes or 0) + CODE_BYTES_PER_STEP * steps end
+  return steps, problem, body, longest
 end
 
 -- Python copies a string for each place in the result at which it stands.

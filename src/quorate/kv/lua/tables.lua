@@ -1,10 +1,9 @@
 -- The rules for writing to tables.
 local sandbox = ...
-local fail, charge = sandbox.fail, sandbox.charge
+local fail, charge, note_store = sandbox.fail, sandbox.charge, sandbox.note_store
 local type, next, rawget, metatable_of = type, next, rawget, debug.getmetatable
 
-local FREE_GAP, MAX_ARRAY = 64, 0x40000
-local USAGE_UNITS, REBUILD_UNITS, ASSUMED_INTERVAL = 40, 1.5, 12
+local FREE_GAP = 64
 
 local frozen, builtins = {}, {}
 
@@ -71,54 +70,6 @@ function sandbox.traverse(target)
   local gap = run.widest + (run.removed[target] or 0)
   if gap > FREE_GAP then charge(gap / 8) end
   return next, target
-end
-
-local function may_be_in_array(key)
-  return type(key) == "number" and key >= 1 and key <= MAX_ARRAY
-end
-
--- Describes a table from its first removal on. `emptied` has keys that are known to keep a slot.
-local function new_usage(target)
-  local size, has_array = 0, false
-  for key in sandbox.traverse(target) do
-    size, has_array = size + 1, has_array or may_be_in_array(key)
-  end
-  charge(USAGE_UNITS)
-  return { size = size, has_array = has_array, emptied = false }
-end
-
--- Lua builds a table again when its unused slots run out, with a power of two of them. If entries
--- come and go, it does not grow by that, so a nearly full table is built again and again. Returns
--- the share of one new key. How full a table with an array part is, is not known.
-local function rebuilding_price(usage)
-  if usage.size < 1 then return 0 end -- stores by way of `__newindex` are not counted
-  local _, bits = math.frexp(usage.size)
-  local interval = math.ldexp(1, bits) - usage.size
-  if usage.has_array and interval > ASSUMED_INTERVAL then interval = ASSUMED_INTERVAL end
-  return REBUILD_UNITS * usage.size / interval
-end
-
--- Comes before a store of nil, and before any store into a table that has had one.
-local function note_store(target, key, value)
-  if type(target) ~= "table" or key == nil or key ~= key then return end
-  local run, is_absent = sandbox.run, rawget(target, key) == nil
-  if not is_absent and value ~= nil then return end
-  local usage = run.usages[target] or new_usage(target)
-  run.usages[target] = usage
-  if not is_absent then
-    usage.size = usage.size - 1
-  elseif not (usage.emptied and usage.emptied[key]) then
-    local extends_list = key == usage.size + 1
-    if usage.emptied and not extends_list then charge(rebuilding_price(usage)) end
-    usage.emptied, usage.has_array = false, usage.has_array or may_be_in_array(key)
-  end
-  if value == nil then
-    run.removed[target] = (run.removed[target] or 0) + 1
-    usage.emptied = usage.emptied or {}
-    usage.emptied[key] = true
-  else
-    usage.size = usage.size + 1
-  end
 end
 
 function sandbox.charge_store(target, key, value)

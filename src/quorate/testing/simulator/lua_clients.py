@@ -26,7 +26,7 @@ _TRANSACTIONS = 0.2
 _FLUSHES = 0.02
 _ENDLESS = 0.005
 _DATABASE = 9
-_REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "NOSCRIPT", "OOM"})
+_REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "NOSCRIPT", "OOM", "EXECABORT"})
 
 _BODIES = {
     "time": "local now = redis.call('TIME') note(now[1] .. now[2]) "
@@ -38,10 +38,15 @@ _BODIES = {
     "memory": """local t = setmetatable({}, {__mode = 'v'})
         for i = 1, n do t[i] = {string.rep('x', 2000 + i)} end
         note(#t .. collectgarbage('count'))""",
+    # Near the limit of level 6, or near the ceiling: comparing is priced by length, but is quick.
     "budget": """redis.call('RENAME', 'members', 'moved') redis.call('SREM', 'moved', n)
-        redis.call('SELECT', 10) for i = 1, 48 + n % 8 do redis.call('RANDOMKEY') end
+        redis.call('SELECT', 10)
+        if n % 2 == 0 then for i = 1, 48 + n / 2 % 8 do redis.call('RANDOMKEY') end else
+          local a, b = ('a'):rep(1e3):rep(500), ('b'):rep(1e3):rep(500)
+          for i = 1, 306 + n % 20 do first = a < b and first end
+        end
         redis.call('SELECT', 9) redis.pcall('RENAME', 'moved', 'members')""",
-    "endless": "redis.call('FLUSHALL') while true do pcall(string.rep, 'x', 5000) end",
+    "endless": "redis.call('FLUSHALL') pcall(string.rep, 'x', 2e9)",
 }
 _FRAME = f"""redis.call('SELECT', {_DATABASE})
 local n, first = tonumber(ARGV[1]), redis.call('INCR', 'first')
@@ -120,7 +125,7 @@ class LuaClients:
                 code == "ERR" and "@user_" not in text and "compiling" not in text
             ):
                 self._possible -= 1
-                self.counts["undone" if "budget" in text else "refused"] += 1
+                self.counts["undone" if "undone" in text else "refused"] += 1
             case _:
                 raise HistoryError(f"a script has answered {reply!r}")
         return before
