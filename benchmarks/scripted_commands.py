@@ -1,9 +1,9 @@
 """Measures scripts that repeat one command until they reach their limit, with their undo.
 
-    python -m benchmarks.scripted_commands [--members 200000]
+    python -m benchmarks.scripted_commands [--members 200000] [--max-work-ms 200]
 
-None should take more than 50 ms. In a command, `#` is the number of the round, and `...` stands for
-500 numbers that no other round has.
+None should take much longer than the ceiling. In a command, `#` is the number of the round, and
+`...` stands for 500 numbers that no other round has.
 """
 
 import argparse
@@ -12,7 +12,7 @@ import time
 
 from benchmarks.collection_data import KINDS, LoneMachine, adding, filling
 
-from quorate.kv.requests import Request, encode_request
+from quorate.kv.requests import Request, SetMaxWork, encode_request
 
 CALLS = """
 PING, GET text, GET #, SET # v, SET # v EX 100, INCR n, INCRBYFLOAT f 0.1, EXPIRE # 100, MSET ...,
@@ -54,16 +54,16 @@ def filled(members: int) -> LoneMachine:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--members", type=int, default=200_000, help="of each large collection")
-    machine = filled(parser.parse_args().members).machine
+    parser.add_argument("--max-work-ms", type=int, default=200)
+    options = parser.parse_args()
+    machine = filled(options.members).machine
+    machine.apply(encode_request(SetMaxWork("", options.max_work_ms)))
     gc.freeze()
     for call in map(str.strip, CALLS.split(",")):
         request = encode_request(Request(0, "", [b"EVAL", script_of(call), b"0"]))
-        times = []
-        for _ in range(3):
-            began = time.process_time()
-            machine.apply(request)
-            times.append(time.process_time() - began)
-        print(f"{min(times) * 1000:5.0f} ms  {call}")
+        began = time.process_time()
+        machine.apply(request)
+        print(f"{(time.process_time() - began) * 1000:5.0f} ms  {call}")
 
 
 if __name__ == "__main__":

@@ -55,7 +55,8 @@ return #removed"""
 REQUEUE = """
 local ids = redis.call('ZRANGE', KEYS[1], 0, -1)
 for _, id in ipairs(ids) do
-  if redis.call('HEXISTS', 'bull:mail:' .. id, 'data') == 1 then redis.call('RPUSH', KEYS[2], id) end
+  local exists = redis.call('HEXISTS', 'bull:mail:' .. id, 'data')
+  if exists == 1 then redis.call('RPUSH', KEYS[2], id) end
   redis.call('SADD', 'acks', id)
   redis.call('ZREM', KEYS[1], id)
 end

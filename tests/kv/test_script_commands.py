@@ -111,8 +111,8 @@ def test_error_at_a_limit_says_that_nothing_took_effect(ending):
     assert server.read("GET", "n") is None
 
 
-def test_script_with_a_refused_reply_is_undone():
-    server = Server()
+def test_script_with_a_refused_reply_is_undone_at_level_6():
+    server = Server(level=6)
     server.write("SET", "large", bytes(1024 * 1024))
     script = "redis.call('INCR', 'n') return 'one byte too many'"
     assert (

@@ -57,6 +57,13 @@ def test_script_gets_what_its_transaction_has_left():
     assert server.read("GET", "n") == b"1"
 
 
+def test_script_with_a_refused_reply_is_undone():
+    server = server_with(SetMaxMemory("", 40 * MIB))
+    script = "redis.call('INCR', 'n') local s = ('x'):rep(1e3):rep(9e3) return {s, s}"
+    assert "reply exceeds" in server.write("EVAL", script, 0).text
+    assert server.read("GET", "n") is None
+
+
 def test_library_that_never_ends_meets_the_ceiling():
     server = server_with(SetMaxWork("", 10))
     assert TOO_MUCH_WORK in server.write("FUNCTION", "LOAD", "#!lua name=a\nwhile 1 do end").text
@@ -160,7 +167,7 @@ KEEPERS = {
     "keys": "local t = {} for i = 1, 1e9 do t[big()] = 1 end",
     "weak table": "local t = setmetatable({}, {__mode = 'v'}) for i = 1, 1e9 do t[i] = {big()} end",
     "metatables": "local t for i = 1, 1e9 do t = setmetatable({}, {t, big()}) end",
-    "upvalues": "local f for i = 1, 1e9 do local g, s = f, big() f = function() return g, s end end",
+    "upvalues": "local f while true do local g, s = f, big() f = function() return g, s end end",
     "frames": "local function f() local s = big() f() end f()",
     "varargs": "local function f(...) f(big()) return ... end f()",
     "iterators": "local t = {} for i = 1, 1e9 do t[i] = big():gmatch('a') end",

@@ -122,7 +122,7 @@ class ScriptHost:
         try:
             reply = script(self)
             call.max_reply_bytes = max_reply_bytes
-            call.check_reply(reply_bytes(reply))
+            call.check_reply(reply_bytes(reply, counts_all=call.counts_all_work))
         except CommandError as error:
             keyspace.undo()
             if not call.counts_all_work:

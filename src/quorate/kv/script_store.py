@@ -137,6 +137,7 @@ class ScriptStore:
         self.functions: dict[bytes, tuple[Library, Function]] = {}
         self._sandboxes = Sandbox(LEVEL_6), Sandbox(LEVEL_7)
         self.notes = ScriptNotes()
+        self._caches: tuple[_Cache, _Cache]
         self.flush_scripts()
         self.end_recording()
 
