@@ -44,6 +44,11 @@ def _is_open(word: int) -> bool:
     return (opcode in (op.CALL, op.TAILCALL) and c == 0) or (opcode == op.VARARG and b == 0)
 
 
+def _uses_varargs(function: Function) -> bool:
+    """Returns whether it may read `...`, and not the table `arg` of Lua 5.0."""
+    return bool(function.vararg_flags) and not function.vararg_flags & _NEEDS_ARG_TABLE
+
+
 def _table_size(code: int) -> int:
     exponent, mantissa = divmod(code, 8)
     return (mantissa + 8) << (exponent - 1) if exponent else mantissa
@@ -62,7 +67,7 @@ class _Rewriter:
     def rewrite(self, *, holds_varargs: bool) -> None:
         function = self._function
         code = self._move_parameters() + self._on_entry()
-        if holds_varargs and function.vararg_flags:
+        if holds_varargs and _uses_varargs(function):
             code += self._call_with_varargs(b"hold")
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
@@ -107,8 +112,7 @@ class _Rewriter:
         Lua 5.1.5 writes beyond its stack if many of them are missing (CVE-2014-5461).
         """
         function = self._function
-        uses_varargs = function.vararg_flags and not function.vararg_flags & _NEEDS_ARG_TABLE
-        if not uses_varargs or function.parameters <= _SAFE_PARAMETERS:
+        if not _uses_varargs(function) or function.parameters <= _SAFE_PARAMETERS:
             return []
         self._moved_parameters, function.parameters = function.parameters, 0
         return [instruction(op.VARARG, 0, self._moved_parameters + 1)]
