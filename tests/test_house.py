@@ -185,10 +185,9 @@ def shown(name, value):
 
 
 def limit_sections():
-    """Returns the import path and the text of each section of the limits page about a class."""
-    text = (DOCS / "limits.md").read_text()
+    """Returns the import path and the text of each section of the manual about limits."""
     return re.findall(
-        r"^### \w+\n\n`(quorate[\w.]+)`:(.*?)(?=^#|\Z)", text, re.MULTILINE | re.DOTALL
+        r"^### \w+\n\n`(quorate[\w.]+)`:(.*?)(?=^#|\Z)", MANUAL, re.MULTILINE | re.DOTALL
     )
 
 
@@ -204,7 +203,7 @@ def test_limits_have_their_defaults(path, section):
             assert f"| {shown(field, value)} |" in table_row(field, section), field
 
 
-def test_limits_page_has_all_classes():
+def test_manual_has_all_classes_of_limits():
     names = {path.rsplit(".", 1)[1] for path, _ in limit_sections()}
     assert names == {
         "ClerkSettings",

@@ -1,7 +1,5 @@
 """The limits and settings of a replica."""
 
-import sys
-
 import msgspec
 
 from quorate.raft.configuration import NodeId
@@ -91,7 +89,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     pause_us: int = 4_000
     retry_us: int = 10_000_000
     sending_factor: int = 8
-    max_growth_bytes: int = sys.maxsize
+    max_growth_bytes: int | None = None
 
     @property
     def trailing_bytes(self) -> int:

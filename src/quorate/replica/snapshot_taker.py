@@ -150,11 +150,10 @@ class SnapshotTaker:
     @property
     def is_behind(self) -> bool:
         """Whether the log has grown by more than is allowed since the present snapshot began."""
-        walk = self._walk
-        return (
-            walk is not None
-            and self._applied_bytes - walk.bytes_taken // 2 > self._settings.max_growth_bytes
-        )
+        walk, most = self._walk, self._settings.max_growth_bytes
+        if walk is None or most is None:
+            return False
+        return self._applied_bytes - walk.bytes_taken // 2 > most
 
     def take_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part if it is time for it; then call `written` or `failed`."""
