@@ -71,7 +71,7 @@ def test_errors_are_typed(shared_cluster):
     with shared_cluster.redis(shared_cluster.leader()) as client:
         client.hset("hash", "field", "value")
     with Clerk(shared_cluster.servers) as clerk:
-        clerk.put("k", b"x" * (2 * 1024 * 1024 + 1))
+        clerk.put("large", b"x" * (2 * 1024 * 1024 + 1))
         with pytest.raises(CommandError, match=r"string exceeds maximum .*: not executed"):
             clerk.put("k", b"x" * (16 * 1024 * 1024 + 1))
         with pytest.raises(CommandError, match="key exceeds maximum allowed size"):

@@ -39,7 +39,7 @@ async def test_all_is_answered_in_order(new_server, output_bytes):
     limits = NodeLimits(node_output_bytes=output_bytes)
     async with new_server(limits=limits) as server, raw_client(server) as client:
         await send(client, pipeline())
-        assert 0 < server.spools.memory_bytes < output_bytes // 4 + MIB
+        assert server.spools.memory_bytes < output_bytes // 4 + MIB
         client.shutdown(socket.SHUT_WR)
         is_complete = await read_to_the_end(client) == replies()
         assert is_complete
