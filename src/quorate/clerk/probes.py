@@ -10,7 +10,7 @@ from quorate.clerk.link import Serving
 from quorate.clerk.requests import Arguments
 from quorate.wire.resp_client import ReceivedReply
 
-BUSY_QUERY = (b"QUORATE.BUSY",)
+BUSY_QUERY: Arguments = (b"QUORATE.BUSY",)
 PROBED_AT_PERCENT = 80
 """The part of the reply timeout after which a server is asked. An idle one has answered by then."""
 
