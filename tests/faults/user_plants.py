@@ -35,5 +35,7 @@ def refusal_without_read_index(patches):
 def snapshot_lacks_users(patches):
     """Digests lack them too, so that the clients or the data have to show it."""
     snapshot, digest = sections.snapshot, sections.digest
-    patches.setattr(sections, "snapshot", lambda keyspace, _: snapshot(keyspace, FIRST_USERS))
+    patches.setattr(
+        sections, "snapshot", lambda keyspace, _, **how: snapshot(keyspace, FIRST_USERS, **how)
+    )
     patches.setattr(sections, "digest", lambda keyspace, _: digest(keyspace, FIRST_USERS))

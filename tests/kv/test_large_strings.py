@@ -189,3 +189,30 @@ def test_bits_around_the_ends_of_parts_as_in_redis(redis):
             for start, end in ((0, -1), (3, bit - 1), (5, bit), (bit, -2), (bit + 1, -1)):
                 comparison.check("BITCOUNT", "k", start, end, "BIT")
                 comparison.check("BITPOS", "k", other, start, end, "BIT")
+
+
+@pytest.mark.parametrize("length", [MIB + 1, 3 * MIB])
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_a_snapshot_has_a_long_string_in_parts_and_as_it_was(length, has_expired):
+    """One section with a copy of a string that filled `maxmemory` ended a small node."""
+    server = Server()
+    server.apply(SetMaxMemory("", 100 * MIB))
+    server.write("SETRANGE", "k", length - 1, "x")
+    server.write("PEXPIRE", "k", 1000)
+    for number in range(300 * has_expired):  # these are freed first, so that `k` stays
+        server.write("SET", number, "v", "PX", 500)
+    server.now_ms += 2000 * has_expired
+    server.enter()
+    digest, snapshot, sections = server.machine.digest(), server.machine.snapshot(), []
+    for section in snapshot:
+        sections.append(section)
+        server.write("SETRANGE", "k", length - 1, len(sections) % 10)
+    assert max(map(len, sections)) < 1.1 * MIB
+    assert sum(map(len, sections)) > length
+    assert server.restored(sections).machine.digest() == digest
+
+
+def test_a_snapshot_of_level_6_has_a_long_string_whole():
+    server = Server(level=6)
+    server.write("SETRANGE", "k", 2 * MIB, "x")
+    assert max(map(len, server.machine.snapshot())) > 2 * MIB

@@ -66,6 +66,13 @@ def test_all_types_in_all_sizes():
     assert others == [ScriptRecord(b"return 1"), LibraryRecord(LIBRARY)]
 
 
+def test_a_string_of_several_sections_is_one_record():
+    server = Server()
+    server.write("SET", "long", "x", "EX", 100)
+    server.write("SETRANGE", "long", 2_500_000, "y")
+    assert keys_in(records_of(iter(sections_of(server)))) == keys_of(server.machine, [0])
+
+
 @pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
 def test_states_of_every_released_level(level):
     max_value_bytes, limits = SETTINGS["small"]

@@ -378,7 +378,7 @@ class KeyValueMachine:
         """Returns the whole present state in sections, while the machine goes on."""
         if self._level == 1:
             return level1.snapshot(self._keyspace)
-        return sections.snapshot(self._keyspace, self.users)
+        return sections.snapshot(self._keyspace, self.users, cuts_strings=self._level >= WORK_LEVEL)
 
     def restore(self, section: bytes) -> None:
         """Adds one section of a snapshot to a new machine; `enter` has told the level.

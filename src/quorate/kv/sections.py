@@ -8,6 +8,7 @@ import msgspec
 
 from quorate.kv.changes import Changes
 from quorate.kv.collection import Collection
+from quorate.kv.database import Database
 from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.errors import MalformedError
 from quorate.kv.hash_value import Hash
@@ -17,6 +18,7 @@ from quorate.kv.packing import unpack
 from quorate.kv.script_store import Library, SavedScript
 from quorate.kv.set_value import Set
 from quorate.kv.sorted_value import SortedSet
+from quorate.kv.string_parts import frozen
 from quorate.kv.users import Users
 from quorate.kv.values import Packed, String, encodable, with_deadline
 from quorate.kv.work import DEFAULT_MAX_WORK_MS
@@ -24,11 +26,17 @@ from quorate.kv.work import DEFAULT_MAX_WORK_MS
 SECTION_BYTES = 64 * 1024
 """A section ends with the value that reaches this."""
 
+STRING_PART_BYTES = 1024 * 1024
+"""From level 7 on a longer string is cut into parts, so that no section is a copy of all of it."""
+
+_MORE_OF_STRING, _END_OF_STRING = -1, -2
+"""Each part of a string is a list of one of these tags and its bytes."""
+
 _ITEM_BYTES = 12
 """About how many bytes an item takes in a section beside its key and value."""
 
 _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
-"""Key, a string or a part of a collection, and deadline or 0. Parts follow each other."""
+"""Key, a string or a part of one or of a collection, and deadline or 0. Parts follow each other."""
 
 _KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
 
@@ -79,7 +87,7 @@ def _changed_settings(keyspace: Keyspace) -> Settings | None:
     return None if settings == Settings() else settings
 
 
-def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
+def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterator[bytes]:
     """Returns the state as of now, in sections."""
     walks = [
         (number, database.walk(), database.changes.copy())
@@ -103,7 +111,7 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
         for database, walk, changes in walks:
             items: list[object] = []
             size = 0
-            for item, item_bytes in _parts(walk):
+            for item, item_bytes in _parts(walk, cuts_strings=cuts_strings):
                 items.append(item)
                 size += item_bytes
                 del item
@@ -121,12 +129,17 @@ def snapshot(keyspace: Keyspace, users: Users) -> Iterator[bytes]:
     return sections()
 
 
-def _parts(walk: DatabaseWalk) -> Iterator[tuple[object, int]]:
+def _parts(walk: DatabaseWalk, *, cuts_strings: bool) -> Iterator[tuple[object, int]]:
     """Yields items as they are encoded, with their sizes in bytes."""
     for some in walk:
         for key, value, deadline_ms in some:
             size = len(key) + _ITEM_BYTES
-            if isinstance(value, String):
+            if cuts_strings and isinstance(value, String) and len(value) > STRING_PART_BYTES:
+                for start in range(0, len(value), STRING_PART_BYTES):
+                    end = start + STRING_PART_BYTES
+                    tag = _MORE_OF_STRING if end < len(value) else _END_OF_STRING
+                    yield (key, [tag, value[start:end]], deadline_ms), size + STRING_PART_BYTES
+            elif isinstance(value, String):
                 yield (key, encodable(value), deadline_ms), size + len(value)
             elif isinstance(value, Packed):
                 yield (key, msgspec.Raw(value.data), deadline_ms), size + len(value.data)
@@ -139,6 +152,13 @@ def kind_of(part: object) -> type[Collection]:
     """Returns the kind of the collection whose first part this is."""
     tag = part[0] if isinstance(part, list) and part else None
     return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
+
+
+def is_string_part(part: object) -> bool:
+    """Whether this is a part of a long string; its second element has the bytes."""
+    if not isinstance(part, list) or len(part) != 2:
+        return False
+    return part[0] in (_MORE_OF_STRING, _END_OF_STRING) and isinstance(part[1], bytes)
 
 
 def restore(section: bytes, keyspace: Keyspace) -> Users | None:
@@ -158,6 +178,10 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         if isinstance(value, bytes):
             database.set(key, value, deadline_ms or None)
             continue
+        if is_string_part(value):
+            assert isinstance(value, list)
+            _restore_string_part(database, key, value, deadline_ms)
+            continue
         try:
             database.restore_part(key, kind_of(value), value, deadline_ms or None)
         except (ValueError, OverflowError) as error:
@@ -173,6 +197,17 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     if contents.changes is not None:
         database.changes = contents.changes
     return contents.users
+
+
+def _restore_string_part(database: Database, key: bytes, part: list[Any], deadline_ms: int) -> None:
+    if isinstance(database.get(key), Collection):
+        raise MalformedError("a part of a string follows one of a collection")
+    database.append(key, part[1])
+    if part[0] == _END_OF_STRING:
+        whole = database.get(key)
+        assert isinstance(whole, String)
+        # Only now: with a deadline that has passed, the key would be gone before its next part.
+        database.set(key, frozen(whole), deadline_ms or None)
 
 
 def digest(keyspace: Keyspace, users: Users) -> bytes:

@@ -82,7 +82,6 @@ class MemoryPlan:
                 snapshots,
                 sending_factor=min(snapshots.sending_factor, max(2, longest_logs)),
                 max_growth_bytes=self.log_bytes,
-                # LEAD max_growth_bytes=self.log_bytes,
             ),
         )
 

@@ -16,7 +16,7 @@ from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Keyspace
 from quorate.kv.list_value import List
 from quorate.kv.script_store import Library
-from quorate.kv.sections import Section, kind_of
+from quorate.kv.sections import Section, is_string_part, kind_of
 from quorate.kv.set_value import Set
 from quorate.kv.sorted_value import SortedSet
 from quorate.replica.records import StateSection
@@ -42,7 +42,7 @@ _section_decoder = msgspec.msgpack.Decoder(Section)
 
 
 class _Part(NamedTuple):
-    """A part of the collection in a key, and the date of its snapshot."""
+    """A part of the collection or long string in a key, and the date of its snapshot."""
 
     head: KeyRecord
     content: object
@@ -123,6 +123,8 @@ def _section_items(data: bytes) -> Iterator[Record | _Part]:
 def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
     head, content, date_ms = next(parts)
     contents = chain([content], (part.content for part in parts))
+    if is_string_part(content):
+        return iter([_string_record(head, contents)])
     kind = kind_of(content)
     if kind is List:
         lists = (_restored(List, [each]) for each in contents)
@@ -135,6 +137,17 @@ def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
         scores = ((member, each.score(member)) for each in sorted_sets for member in each.names())
         return sorted_set_records(head, scores)
     return hash_records(head, _fields(_restored(Hash, contents), date_ms))
+
+
+def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
+    pieces: list[bytes] = []
+    for part in parts:
+        if not isinstance(part, list) or not is_string_part(part):
+            raise ValueError("not a part of a string")
+        pieces.append(part[1])
+    return StringRecord(
+        database=head.database, key=head.key, deadline_ms=head.deadline_ms, value=b"".join(pieces)
+    )
 
 
 def _restored(kind: type[CollectionT], parts: Iterable[object]) -> CollectionT:
