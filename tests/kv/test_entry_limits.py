@@ -244,6 +244,15 @@ def test_replies_of_a_transaction_are_bounded_by_the_limit_on_memory():
     assert all("reply exceeds" in each.text for each in refused)
 
 
+@pytest.mark.parametrize("call", ["GETDEL k", "GETEX k EX 9", "GETSET k x", "SET k x GET"])
+def test_a_write_does_not_answer_with_a_value_beyond_that_bound(call):
+    """Its copies in the entry, the session and the reply ended a node with little memory."""
+    server = limited(20 * MIB)
+    server.write("SETRANGE", "k", 18 * MIB, "x")
+    assert "reply exceeds" in server.write(*call.split()).text
+    assert (server.read("STRLEN", "k"), server.read("TTL", "k")) == (18 * MIB + 1, -1)
+
+
 @pytest.mark.parametrize("kind", ["ok", "err"])
 def test_texts_of_scripts_count_as_replies(kind):
     text = f"{{{kind} = string.rep('x', 4000)}}"

@@ -48,6 +48,8 @@ _SORT_STEPS = 4
 _FURTHER_STEPS = 15
 """What level 7 adds for a member that is tested, and for one that is ordered."""
 _DETAIL_BYTES = POSITION_BYTES + 32
+_ROW_BYTES = 320
+"""Half of the memory of a result with its position, which is far more than it has encoded."""
 
 _Match = tuple[float, bytes, float]
 """Distance in metres, member and score."""
@@ -148,6 +150,8 @@ def _answer(call: Call, search: Search, found: list[_Match]) -> Reply:
     if not search.has_details:
         return [member for _, member, _ in _taken(found)]
     has_positions = b"WITHCOORD" in search.given
+    if has_positions and call.counts_all_work:
+        call.check_reply(size + _ROW_BYTES * len(found))
     call.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
     call.spend_from_level_7(len(found) * FURTHER_POSITION_STEPS * has_positions)
     rows: list[Reply] = []

@@ -303,10 +303,7 @@ class KeyValueMachine:
         counts_all_work = self._level >= WORK_LEVEL
         if counts_all_work:
             call.spend(COMMAND_STEPS + WORD_STEPS * len(words) + size // COPIED_PER_STEP)
-            # A command that answers with the value of its key can take any one value out.
-            call.max_reply_bytes = (
-                LARGEST_VALUE_BYTES if command.value_option else keyspace.max_reply_bytes
-            )
+            call.max_reply_bytes = keyspace.max_reply_bytes
         elif command.level >= COLLECTIONS_LEVEL:
             call.max_reply_bytes = LARGEST_VALUE_BYTES
         reply = command.execute_in_entry(call, words)

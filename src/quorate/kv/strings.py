@@ -166,7 +166,10 @@ def set_(call: Call, key: bytes, value: bytes) -> Reply:
         raise call.keyspace.too_long()
     deadline_ms = _deadline(options, call.time_ms, "set")
     compares = "IFEQ" in options
-    previous = string_in(call, key) if compares or "GET" in options else None
+    if "GET" in options:
+        previous = _string_to_answer(call, key)
+    else:
+        previous = string_in(call, key) if compares else None
     old = database.get(key)
     refusal = "XX" if old is None else "NX"
     if refusal not in options and (not compares or previous == options["IFEQ"]):
@@ -300,6 +303,14 @@ def msetnx(call: Call, *pairs: bytes) -> Reply:
     return 1
 
 
+def _string_to_answer(call: Call, key: bytes) -> String | None:
+    """Returns the value with which a write answers. It has many copies on its way to the client."""
+    value = string_in(call, key)
+    if value is not None and call.counts_all_work:
+        call.check_reply(len(value))
+    return value
+
+
 @STRINGS.command(
     "GETSET key value",
     "write denyoom fast",
@@ -309,7 +320,7 @@ def msetnx(call: Call, *pairs: bytes) -> Reply:
     keys="rw",
 )
 def getset(call: Call, key: bytes, value: bytes) -> Reply:
-    old = string_in(call, key)
+    old = _string_to_answer(call, key)
     _set(call, key, value)
     return None if old is None else frozen(old)
 
@@ -323,7 +334,7 @@ def getset(call: Call, key: bytes, value: bytes) -> Reply:
     keys="rw",
 )
 def getdel(call: Call, key: bytes) -> Reply:
-    old = string_in(call, key)
+    old = _string_to_answer(call, key)
     if old is None:
         return None
     call.database.delete(key)
@@ -340,7 +351,7 @@ def getdel(call: Call, key: bytes) -> Reply:
 )
 def getex(call: Call, key: bytes) -> Reply:
     database, options = call.database, call.options
-    value = string_in(call, key)
+    value = _string_to_answer(call, key)
     if value is None:
         return None
     deadline_ms = _deadline(options, call.time_ms, "getex")
