@@ -40,6 +40,8 @@ def encode_integer(number: int) -> bytes:
 
 def encode_bulk(value: bytes) -> bytes:
     """Encodes a string of any bytes."""
+    if len(value) >= _BYTES_PER_PAUSE:  # a format would reserve a quarter more memory
+        return b"".join((b"$%d\r\n" % len(value), value, b"\r\n"))
     return b"$%d\r\n%b\r\n" % (len(value), value)
 
 
