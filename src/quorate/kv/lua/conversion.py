@@ -32,11 +32,17 @@ _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
 _Content = Sequence[object] | dict[Any, object]
 
 
-def word_of(number: float) -> bytes:
-    """Returns a number as the argument of a command."""
-    if type(number) is int and -_EXACT < number < _EXACT:
-        return b"%d" % number
-    return b"nan" if math.isnan(number) else format_double(float(number))
+def words_of(values: Sequence[Any]) -> list[bytes]:
+    """Returns strings and numbers as the words of a command."""
+    words = []
+    for value in values:
+        if type(value) is bytes:
+            words.append(value)
+        elif type(value) is int and -_EXACT < value < _EXACT:
+            words.append(b"%d" % value)
+        else:
+            words.append(b"nan" if math.isnan(value) else format_double(float(value)))
+    return words
 
 
 def error_text(text: bytes) -> bytes:

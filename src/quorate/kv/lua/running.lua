@@ -102,9 +102,19 @@ local function describe(problem, thread, name)
   return flatten({ err = text })
 end
 
+-- Takes two tables, or the number of keys and then all words. Returns `KEYS` and `ARGV`.
+local function split_words(key_count, ...)
+  if type(key_count) == "table" then return key_count, ... end
+  local words, keys, arguments = { ... }, {}, {}
+  for index = 1, key_count do keys[index] = words[index] end
+  for index = key_count + 1, #words do arguments[index - key_count] = words[index] end
+  return keys, arguments
+end
+
 -- Returns the units that are left, the text of a limit or nil, and the flat result. A short list
 -- follows as single values, after a nil.
-local function run(task, body, longest_code, units, max_bytes, name, keys, arguments)
+local function run(task, body, longest_code, max_bytes, name, units, ...)
+  local keys, arguments = split_words(...)
   sandbox.open_budget(units)
   -- A new coroutine has a new stack, which overflows at the same depth every time.
   local thread = sandbox.watch(create(tasks[task]))

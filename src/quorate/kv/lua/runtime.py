@@ -22,7 +22,7 @@ from quorate.kv.lua.conversion import (
     lua_bytes,
     new_table,
     read_result,
-    word_of,
+    words_of,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.similar_strings import HASHED_BYTES, MAX_SAMPLED_BYTES, SimilarStrings
@@ -75,6 +75,7 @@ _SMALL_BYTES: Final = 64 * 1024
 _SPARE_BYTES: Final = 4 * 1024 * 1024
 """From level 7 on, more is checked for when it is needed."""
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
+_MAX_SINGLE_WORDS: Final = 32
 _SHORT_STEPS: Final = 5_000
 _RUNS_PER_CHECK: Final = 32
 """To check for that memory takes a third of a short run, which uses up hardly any."""
@@ -181,19 +182,17 @@ class Runtime:
         if self._runs % _RUNS_PER_CHECK == 0:
             _check_memory(_SPARE_BYTES if self._counts_memory else _LEVEL_6_BYTES)
         first_steps = host.steps
-        # Few texts of this size fit the cache, so each run may have to compile it.
-        host.steps += max(0, compile_steps - _FREE_COMPILE_STEPS)
+        if compile_steps > _FREE_COMPILE_STEPS:  # few such texts fit the cache
+            host.steps += compile_steps - _FREE_COMPILE_STEPS
         self._host = host
         try:
-            units, keys, arguments = self._take_words(*words)
             left, limit, long_result, *result = self._run(
-                task, body, longest_code, units, host.max_bytes, name, keys, arguments
+                task, body, longest_code, host.max_bytes, name, *self._take_words(*words)
             )
         finally:
             del self._host
             self._strings.clear()
             raised, self._raised = self._raised, None
-        del keys, arguments
         host.steps = host.max_steps - int(left) // self._units_per_step
         steps = host.steps - first_steps
         self._runs = self._runs + 1 if steps < _SHORT_STEPS else 0
@@ -208,10 +207,8 @@ class Runtime:
                 del long_result
                 self._tidy(True)
 
-    def _take_words(
-        self, keys: Sequence[bytes], arguments: Sequence[bytes]
-    ) -> tuple[int, object, object]:
-        """Returns the budget that is left, `KEYS` and `ARGV`."""
+    def _take_words(self, keys: Sequence[bytes], arguments: Sequence[bytes]) -> tuple[object, ...]:
+        """Returns the budget that is left, and the words in a form that `running.lua` takes."""
         host, words = self._host, [*keys, *arguments]
         size = sum(map(len, words))
         units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
@@ -227,22 +224,23 @@ class Runtime:
                 if self._reply_bytes > _SMALL_BYTES:
                     pause_point()
         if units < 0:  # the run ends at once
-            keys = arguments = ()
+            return units, 0
+        if len(words) <= _MAX_SINGLE_WORDS:  # quicker than tables
+            return units, len(keys), *words
         return units, self._new_table(keys), self._new_table(arguments)
 
     def _call(
         self, left: float, resp: int, *values: bytes | float
     ) -> tuple[int, bytes | None, object]:
         """Returns the price of a command, the kind of its reply (see `redis.lua`), and a value."""
-        host = self._host
-        host.steps = before = host.max_steps - int(left) // self._units_per_step
-        words = [each if isinstance(each, bytes) else word_of(each) for each in values]
+        host, units_per_step = self._host, self._units_per_step
+        host.steps = before = host.max_steps - int(left) // units_per_step
         try:
-            reply = host.call(words)
+            reply = host.call(words_of(values))
         except BaseException as error:  # the budget may end before Lua has passed it on
             self._raised = error
             raise
-        units = (host.steps - before) * self._units_per_step
+        units = (host.steps - before) * units_per_step
         self._command_units += units
         if type(reply) is int:
             return units, None, float(reply)
@@ -264,7 +262,7 @@ class Runtime:
     def _may_call(self, left: float, *values: bytes | float) -> tuple[int, bool | None]:
         host = self._host
         host.steps = before = host.max_steps - int(left) // self._units_per_step
-        may = host.may_call([each if isinstance(each, bytes) else word_of(each) for each in values])
+        may = host.may_call(words_of(values))
         return (host.steps - before) * self._units_per_step, may
 
     def _checkpoint(self) -> tuple[int, int]:
