@@ -32,7 +32,7 @@ def _is_outdated() -> bool:
 
 
 def _hide_compiled_modules() -> None:
-    for folder in map(str, filter(Path.is_dir, _PACKAGE.iterdir())):
+    for folder in map(str, filter(Path.is_dir, [*_PACKAGE.iterdir(), _PACKAGE / "kv/lua"])):
         sys.path_importer_cache[folder] = FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 

@@ -132,6 +132,22 @@ def test_jump_that_is_too_long_with_its_guards_is_refused():
     assert "too much code" in Server().write("EVAL", script, 0).text
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        "t['k' .. i] = 1 t[next(t)] = nil",
+        "t = t.f and t or {f = function(a) return a, type(a) end} t.f(i)",
+    ],
+)
+def test_price_of_a_round_does_not_grow(body):
+    def steps(rounds):
+        host = host_with()
+        run(script_of(body), b"%d" % rounds, host=host)
+        return host.steps
+
+    assert steps(10_000) < 11 * steps(1_000)
+
+
 def test_pattern_has_many_repetitions():
     assert run("return #string.match(('a'):rep(2000), ('a?'):rep(1000))") == 1000
 

@@ -48,7 +48,7 @@ LEVEL_6: Final = Rules(
 )
 LEVEL_7: Final = Rules(
     first_files=("budget", "memory", "long_calls", "removals"),
-    last_files=("survey",),
+    last_files=("survey", "level_7"),
     units_per_step=8,
     max_source_bytes=2 * 1024 * 1024,
     max_compile_steps=1_500_000,

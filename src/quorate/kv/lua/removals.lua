@@ -52,7 +52,7 @@ function sandbox.note_store(target, key, value)
   usage.size = usage.size + change
   if is_field(key) then usage.fields = usage.fields + change end
   if value == nil then
-    run.removed[target] = (run.removed[target] or 0) + 1
+    run.removed[target] = math.min((run.removed[target] or 0) + 1, 2 * usage.peak)
     usage.emptied = usage.emptied or {}
     usage.emptied[key] = true
   elseif usage.size > usage.peak then

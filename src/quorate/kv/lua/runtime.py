@@ -84,7 +84,7 @@ _RUNS_PER_CHECK: Final = 32
 class Compiled(NamedTuple):
     """A function of Lua, the steps of compiling it, and the length of its longest code."""
 
-    body: object
+    body: Any
     steps: int
     longest_code: int
 
@@ -96,6 +96,7 @@ def _no_attribute(*_: object) -> NoReturn:
 class Runtime:
     """Runs one script at a time."""
 
+    __deletable__ = ("_host",)  # for mypyc
     _host: Host
 
     def __init__(self, rules: Rules) -> None:

@@ -11,9 +11,8 @@ local type, next, metatable_of = type, next, debug.getmetatable
 local OBJECT_BYTES = { string = 80, table = 120, ["function"] = 100, thread = 1200 }
 local ITEM_BYTES, FIELD_BYTES, FRAME_BYTES, LONG_STRING_BYTES = 24, 56, 80, 240
 local SURVEY_UNITS, VALUE_UNITS, OBJECT_UNITS, PAUSE_UNITS = 100000, 10, 30, 30000
-local HOLD_UNITS, LONG_STRING_UNITS, PROBE_UNITS = 40, 150, 80
-local CODE_BYTES_PER_STEP, COPIES_OF_SOURCE, FEW_SLOTS = 4, 6, 64
-local HASHED_BYTES, MAX_SIMILAR, MAX_TAIL_CALLS, SMALL_RESULT_BYTES = 32, 32, 100, 65536
+local LONG_STRING_UNITS, PROBE_UNITS = 150, 80
+local FEW_SLOTS, HASHED_BYTES, MAX_SIMILAR, MAX_TAIL_CALLS = 64, 32, 32, 100
 
 -- What a run notes about objects. They are the keys, so the order of these tables must not matter.
 local NOTES = { "bodies", "last_keys", "links", "names", "removed", "usages", "varargs" }
@@ -215,41 +214,6 @@ function sandbox.survey(max_bytes)
   local bytes, is_complete = sandbox.uncounted(count_and_forget, max_bytes)
   if is_complete then sandbox.uncounted(sandbox.collect) end
   return bytes
-end
-
--- Lua does not show the values of `...` in a frame.
-function sandbox.guards.hold(...)
-  local count = select("#", ...)
-  if count == 0 then return end
-  local closure, values = getinfo(2, "f").func, { ... }
-  sandbox.allocate(HOLD_UNITS + 2 * count)
-  local run = sandbox.run
-  run.varargs = run.varargs or {}
-  run.varargs[closure] = run.varargs[closure] or {}
-  table.insert(run.varargs[closure], values)
-end
-
--- The name of the locale, which the compiler puts aside, must not stay in a register. Code that a
--- script has loaded counts until its end.
-local compile = sandbox.compile
-function sandbox.compile(source, ...)
-  local run = sandbox.run
-  if run then sandbox.allocate(COPIES_OF_SOURCE * #source / 8) end
-  local steps, problem, body, longest = sandbox.uncounted(compile, source, ...)
-  if run and body then run.code_bytes = (run.code_bytes or 0) + CODE_BYTES_PER_STEP * steps end
-  return steps, problem, body, longest
-end
-
--- Python copies a string for each place in the result at which it stands.
-local flatten = sandbox.flatten
-function sandbox.flatten(value)
-  local list, bytes = flatten(value), 0
-  for index = 1, #list do
-    local item = list[index]
-    bytes = bytes + (type(item) == "string" and FIELD_BYTES + #item or FIELD_BYTES)
-  end
-  if bytes > SMALL_RESULT_BYTES then sandbox.make_room(bytes) end
-  return list
 end
 
 sandbox.mark_permanent = mark_permanent
