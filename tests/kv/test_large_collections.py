@@ -239,6 +239,33 @@ def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
 
 
 @pytest.mark.parametrize("count", [40, 300])
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("SADD s *", "SREM s *"),
+        ("HSETNX h * 1", "HDEL h *"),
+        ("HSETNX e * 1", "HEXPIRE e 9 FIELDS 1 *", "HDEL e *"),
+        ("ZADD z -1 *", "ZPOPMIN z"),
+    ],
+)
+def test_a_recording_does_not_keep_members_that_came_and_went(lines, count):
+    """A script that added and removed long members held all of them, unseen by `maxmemory`."""
+    call = filled(count)
+    before = content(call)
+    call.keyspace.begin_recording()
+
+    def come_and_go():
+        for number in range(50):
+            member = b"%d" % number + bytes(100_000)
+            for line in lines:
+                run(call, [member if word == "*" else word.encode() for word in line.split()])
+
+    assert peak_of(come_and_go) < MIB
+    call.keyspace.undo()
+    assert content(call) == before
+
+
+@pytest.mark.parametrize("count", [40, 300])
 @pytest.mark.parametrize("key", [b"h", b"e", b"s", b"z"])
 def test_a_recording_counts_each_old_member_that_it_keeps_once(key, count):
     value = values(count, 0)[key].copy()

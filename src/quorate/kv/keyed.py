@@ -60,23 +60,28 @@ class Keyed(Collection, Generic[ValueT]):
             if len(members) > MAX_LISTED:
                 self.members = HashedDict(members)
         self.content_bytes += _length(value) + (len(member) if old is None else -_length(old))
-        if self._old_values is not None:
-            self._record(self._old_values, member, old)
+        old_values = self._old_values
+        if old_values is not None and member not in old_values:
+            self._record(old_values, member, old)
         return old
 
     def pop(self, member: bytes) -> ValueT | None:
         """Removes a member. Returns its value, or None if it did not exist."""
         members = self.members
         old = members.pop(member) if isinstance(members, HashedDict) else members.pop(member, None)
-        if old is not None:
-            self.content_bytes -= len(member) + _length(old)
-            if self._old_values is not None:
-                self._record(self._old_values, member, old)
+        if old is None:
+            return None
+        self.content_bytes -= len(member) + _length(old)
+        old_values = self._old_values
+        if old_values is not None:
+            recorded = old_values.get(member)
+            if recorded is None:
+                self._record(old_values, member, old)
+            elif recorded is _ABSENT:  # the record would keep the member alive, uncounted
+                old_values.pop(member)
         return old
 
     def _record(self, old_values: HashedDict[Any], member: bytes, old: ValueT | None) -> None:
-        if member in old_values:
-            return
         old_values.set(member, _ABSENT if old is None else old)
         if old is not None:
             self.kept_bytes += self.member_bytes + len(member) + _length(old)
