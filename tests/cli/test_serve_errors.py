@@ -11,10 +11,12 @@ from tests.cli.running import error_of, quorate
 from tests.integration.eventually import eventually
 
 from quorate.compilation import advice_on_speed
+from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.local_cluster import LocalCluster
 from quorate.runtime.local_ports import free_ports
+from quorate.runtime.memory import find_memory
 from quorate.storage.store import Store
 from quorate.wire.announcement import LEVELS
 
@@ -241,8 +243,14 @@ def test_the_log_of_a_node(single):
     asyncio.run(single.wait_until_serving())
     single.stop()
     lines = single.log_path(node).read_text().splitlines()
+    memory = find_memory()
+    safe = MemoryPlan(memory.size).max_memory
     assert [line.split(" ", 1)[1] for line in lines] == [
         f"INFO node 1 of cluster {name} serves clients on {client} and peers on {peer}",
+        (
+            f"INFO it may use {memory.size >> 20} MiB of memory ({memory.source}), which is enough "
+            f"for a maxmemory of {safe >> 20}mb"
+        ),
         *(f"INFO {advice}" for advice in advice_on_speed()),
         "INFO node 1 became leader of term 1",
         "INFO node 1 has stopped",

@@ -127,6 +127,7 @@ def _scan_segments(disk: Disk, numbers: list[int]) -> Iterator[_ScannedSegment]:
         if is_last and number != numbers[0] and _is_headless(data):
             return
         segment = _ScannedSegment(number, disk.location(segment_name(number)), scan_frames(data))
+        del data  # the frames are copies, and the entries will be too
         _check_tail(segment, is_last=is_last)
         yield segment
 
