@@ -223,13 +223,13 @@ def to_bytes(word):
 
 def test_full_cluster_serves_reads_and_deletions():
     server = Server()
-    server.write("SET", "string", bytes(20 * MIB))
+    server.write("SET", "string", bytes(16 * MIB))
     server.write("RPUSH", "list", *[bytes(MIB)] * 12)
     server.write("MSET", *range(100))
     server.apply(SetMaxMemory("", 1))
     script = "redis.call('LTRIM', 'list', 0, 0) return redis.call('DEL', 2)"
     calls = [("GETDEL", "string"), ("DEL", 0), ("EVAL", script, 0), ("EXPIRE", 4, 9), ("FLUSHALL",)]
-    assert server.transact(*calls) == [bytes(20 * MIB), 1, 1, 1, OK]
+    assert server.transact(*calls) == [bytes(16 * MIB), 1, 1, 1, OK]
     assert figures(server).data_bytes == 0
 
 
@@ -250,7 +250,15 @@ def test_a_write_does_not_answer_with_a_value_beyond_that_bound(call):
     server = limited(20 * MIB)
     server.write("SETRANGE", "k", 18 * MIB, "x")
     assert "reply exceeds" in server.write(*call.split()).text
+    assert "reply exceeds" in server.transact(call.split())[0].text
     assert (server.read("STRLEN", "k"), server.read("TTL", "k")) == (18 * MIB + 1, -1)
+
+
+def test_the_default_limit_of_small_nodes_allows_shorter_replies():
+    server = Server(max_value_bytes=64 * MIB)
+    server.apply(ProposeMaxMemory(41 * MIB))
+    server.write("SETRANGE", "k", 11 * MIB, "x")
+    assert "reply exceeds" in server.write("GETEX", "k").text
 
 
 @pytest.mark.parametrize("kind", ["ok", "err"])

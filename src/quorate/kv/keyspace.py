@@ -45,6 +45,9 @@ _LEAST_MARGIN_BYTES: Final = 1024 * 1024
 _LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
+_LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
+"""In its place under a proposed limit, which is low only on nodes that accept no such element. A
+follower holds at least five copies of a reply."""
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
 
@@ -149,7 +152,9 @@ class Keyspace:
         """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
         if not self.max_memory:
             return LARGEST_VALUE_BYTES
-        return min(LARGEST_VALUE_BYTES, max(_LEAST_REPLY_BYTES, self.max_memory // 4))
+        is_proposed = self.is_max_memory_proposed
+        least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_proposed else _LEAST_REPLY_BYTES
+        return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""

@@ -17,7 +17,6 @@ from quorate.kv.keyspace import DATABASES, Call, Keyspace
 from quorate.kv.replies import OK, ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
 from quorate.kv.requests import Watched
-from quorate.kv.transaction_budget import total_length
 from quorate.kv.users import User
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, WORD_STEPS
 from quorate.slices import in_parts, pause_point
@@ -75,7 +74,6 @@ class Execution:
 
     def __init__(self, max_reply_bytes: int) -> None:
         self._max_reply_bytes = max_reply_bytes
-        self._abort_bytes = 2 * max_reply_bytes
         self._reply_bytes = 0
         self._last_error = ErrorReply("ERR")
 
@@ -94,7 +92,7 @@ class Execution:
             if isinstance(error, (TooMuchWorkError, NoRoomError)) or call.keyspace.must_undo:
                 raise
             reply = self._count_failure(call, error)
-        if self._reply_bytes > self._abort_bytes:
+        if self._reply_bytes > 2 * self._max_reply_bytes:
             raise CommandError(
                 f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
             )
@@ -103,13 +101,6 @@ class Execution:
         return reply
 
     def _run(self, call: Call, command: Command, words: list[bytes]) -> Reply:
-        key = command.returned_key(words) if command.value_option else None
-        if key is not None:  # this write must not take effect if its reply is refused
-            length = total_length(call, key)
-            if not self._reply_bytes and length > call.max_reply_bytes:
-                call.max_reply_bytes = length  # any one value can be taken out
-                self._abort_bytes = length + self._max_reply_bytes
-            call.check_reply(length)
         reply = command.execute_in_entry(call, words)
         if reply is OK or reply is None or type(reply) is int:
             return reply
