@@ -110,7 +110,7 @@ $(INSTALLED): pyproject.toml constraints.txt scripts/bootstrap
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(INSTALLED) setup.py $(wildcard src/quorate/*/*.py)
+$(COMPILED): $(INSTALLED) setup.py $(wildcard src/quorate/*/*.py src/quorate/kv/lua/*.py)
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete
 	QUORATE_COMPILE=1 $(VENV)/bin/python setup.py --quiet build_ext --inplace

@@ -101,9 +101,9 @@ _KEYS = Group(
         _line("KEYS member:00001*", sorted),
         _line("KEYS *1*2*3", sorted),
         Case(
-            "`SCAN 0 COUNT 2n`",
-            lambda n: [_words(f"SCAN 0 COUNT {2 * n}")],
-            lambda reply: (reply[0], sorted(reply[1])),
+            "`SCAN 0 COUNT n/4`",
+            lambda n: [_words(f"SCAN 0 COUNT {n // 4}")],
+            lambda reply: round(len(reply[1]), -2),  # their orders differ, and `COUNT` is a hint
         ),
         Case("`MGET` of n/2 keys", _with_keys(b"MGET")),
         Case("`MSET` of n/4 keys", lambda n: [_mset(range(n // 4))]),

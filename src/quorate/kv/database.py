@@ -157,7 +157,7 @@ class Database:
             return stored
         if not self._exists(stored):
             return None
-        return unpack(stored.value if isinstance(stored, Expiring) else stored)
+        return unpack(stored.value if type(stored) is Expiring else stored)
 
     def size_of(self, key: bytes) -> int | None:
         """Returns the computed memory of a key in bytes, or None if it does not exist."""
@@ -209,7 +209,7 @@ class Database:
             return
         self._note_change(key)
         old = self._values.get(key)
-        if isinstance(old, Expiring) and (old.value is value or self._exists(old)):
+        if type(old) is Expiring and (old.value is value or self._exists(old)):
             self._replace(key, old, value, old.deadline_ms)
         else:
             self._replace(key, old, value, None)
@@ -232,7 +232,7 @@ class Database:
             self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
 
     def _move_deadline(self, key: bytes, old: Stored | None, deadline_ms: int | None) -> None:
-        old_deadline_ms = old.deadline_ms if isinstance(old, Expiring) else None
+        old_deadline_ms = old.deadline_ms if type(old) is Expiring else None
         if deadline_ms != old_deadline_ms:
             if old_deadline_ms is not None:
                 self._deadlines.remove(_due(old_deadline_ms) + key)
@@ -259,14 +259,14 @@ class Database:
 
     def _forget(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Removes what is known of a value that was removed."""
-        if isinstance(old, Expiring):
+        if type(old) is Expiring:
             self._deadlines.remove(_due(old.deadline_ms) + key)
         self._uncount(key, old, used_again)
 
     def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Does all that `_forget` does but for the deadline of the key."""
         self._grow(-size_of(key, old))
-        value = old.value if isinstance(old, Expiring) else old
+        value = old.value if type(old) is Expiring else old
         if not isinstance(value, Collection):
             return
         if value.counted_deadline_ms:
@@ -421,7 +421,7 @@ class Database:
 
     def _exists(self, stored: Stored) -> bool:
         now_ms = self._clock.now_ms
-        if isinstance(stored, Expiring):
+        if type(stored) is Expiring:
             return stored.deadline_ms > now_ms and self._exists(stored.value)
         if isinstance(stored, Hash) and 0 < stored.counted_deadline_ms <= now_ms:
             return stored.expired_at(now_ms) < len(stored)
@@ -437,8 +437,8 @@ class Database:
         stored = self._values.get(key)
         size = RECORD_BYTES + len(key)
         if stored is not None:
-            value = stored.value if isinstance(stored, Expiring) else stored
-            if isinstance(value, Packed):
+            value = stored.value if type(stored) is Expiring else stored
+            if type(value) is Packed:
                 size += len(value.data)
             elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
                 self._originals.add(key)
@@ -447,7 +447,7 @@ class Database:
                 if isinstance(value, Growing):
                     copy = bytes(value)
                     stored = (
-                        Expiring(copy, stored.deadline_ms) if isinstance(stored, Expiring) else copy
+                        Expiring(copy, stored.deadline_ms) if type(stored) is Expiring else copy
                     )
         self._recorded[key] = stored
         self._journal.kept_bytes += size
@@ -517,7 +517,7 @@ class Database:
         for number, (key, stored) in enumerate(self._recorded.items()):
             if number % RECORDS_PER_PAUSE == 0:
                 pause_point()
-            if isinstance(stored, Expiring):
+            if type(stored) is Expiring:
                 self._replace(key, None, stored.value, stored.deadline_ms)
             elif stored is not None:
                 self._replace(key, None, stored, None)
@@ -606,7 +606,7 @@ class Database:
         while freed < count and _first(self._field_deadlines) <= now_ms:
             key = self._field_deadlines[0][_TIME_BYTES:]
             stored = self._values.get(key)
-            fields = stored.value if isinstance(stored, Expiring) else stored
+            fields = stored.value if type(stored) is Expiring else stored
             assert isinstance(fields, Hash)
             if fields.expired_at(now_ms) == len(fields):
                 self.delete(key)
@@ -646,7 +646,7 @@ class Database:
                 return True
         for key, stored in self._values.take(count):
             self.size -= size_of(key, stored)
-            value = stored.value if isinstance(stored, Expiring) else stored
+            value = stored.value if type(stored) is Expiring else stored
             if isinstance(value, Collection):
                 self._free_later(key, value)
         return not self._values.is_taken

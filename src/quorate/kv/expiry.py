@@ -1,12 +1,13 @@
 """The commands on the time that keys have left."""
 
+from quorate.kv.collection import Collection
 from quorate.kv.definition import Family
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import Call
 from quorate.kv.replies import Reply
 from quorate.kv.strings import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.syntax import MAX_INTEGER
-from quorate.kv.values import String, Value
+from quorate.kv.values import Value
 
 EXPIRY = Family("generic", "Time to live")
 
@@ -28,7 +29,7 @@ def _left_ms(call: Call, key: bytes) -> int:
 
 
 def _pay_for_change(call: Call, value: Value) -> None:
-    call.spend_from_level_7(DEADLINE_STEPS + (0 if isinstance(value, String) else UNPACK_STEPS))
+    call.spend_from_level_7(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0))
 
 
 def _seconds(time_ms: int) -> int:

@@ -22,9 +22,9 @@ from quorate.kv.work import (
 )
 from quorate.slices import pause_point
 
-DATABASES = 16
+DATABASES: Final = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
-LARGEST_VALUE_BYTES = 64 * 1024 * 1024
+LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 """The longest value from level 2 on. Each server refuses shorter ones as it is configured."""
 
 FREED_PER_MS = 20
@@ -52,7 +52,7 @@ follower holds at least five copies of a reply."""
 CollectionT = TypeVar("CollectionT", bound=Collection)
 
 _MASK = 2**64 - 1
-NO_OPTIONS: Options = {}
+NO_OPTIONS: Final[Options] = {}
 
 
 def databases_at(level: int) -> int:

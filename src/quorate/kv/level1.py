@@ -9,6 +9,7 @@ At later levels, these commands are still encoded in this way.
 
 import hashlib
 from collections.abc import Iterator
+from typing import final
 
 import msgspec
 
@@ -26,6 +27,7 @@ _ITEM_BYTES = 8
 _KEYS_PER_PAUSE = 256
 
 
+@final
 class Put(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
 ):
@@ -106,6 +108,8 @@ def apply(command: Put | Append | Delete | PutMany, keyspace: Keyspace) -> bytes
                 return _too_large(limit)
             return _encoder.encode(database.append(key, arg))
         case Delete(keys):
+            if len(keys) == 1:
+                return _encoder.encode(int(database.delete(keys[0])))
             existed = 0
             for some_keys in in_parts(keys, _KEYS_PER_PAUSE):
                 existed += sum([database.delete(key) for key in some_keys])

@@ -43,6 +43,7 @@ from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORD_ST
 from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
 from quorate.slices import pause_point
 
+_encode: Final = msgspec.msgpack.Encoder().encode
 _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
@@ -124,7 +125,7 @@ class KeyValueMachine:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return level1.MALFORMED  # not the decoder's text, which may differ between its versions
         if (
-            isinstance(decoded, level1.Put)
+            type(decoded) is level1.Put
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
@@ -151,9 +152,9 @@ class KeyValueMachine:
 
     def _apply(self, write: AnyWrite, size: int) -> bytes:
         """Executes a write that had this many bytes."""
-        if isinstance(write, Request):
+        if type(write) is Request:
             return self._execute(write, size)
-        if isinstance(write, Transaction):
+        if type(write) is Transaction:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
         if isinstance(write, LongTransaction):
             return self._execute_transaction(write.user, write.watched, write, size)
@@ -310,6 +311,8 @@ class KeyValueMachine:
         while len(words) > _WORDS_FREED_AT_ONCE:
             del words[-_WORDS_FREED_AT_ONCE:]
             pause_point()
+        if type(reply) is int:
+            return _encode(reply)
         return OK_REPLY if reply is OK else encode_reply(reply, cuts_arrays=counts_all_work)
 
     def _count_steps(self, steps: int) -> None:

@@ -32,7 +32,7 @@ def pack(value: Collection) -> Kept:
 
 def unpack(kept: Kept) -> Value:
     """Returns the value for a command."""
-    if not isinstance(kept, Packed):
+    if type(kept) is not Packed:
         return kept
     value = kept.kind()
     value.unpack(_decode(kept.data))
@@ -44,9 +44,9 @@ def size_of(key: bytes, stored: Stored) -> int:
     """Returns the computed memory of a key and its value, in bytes."""
     if type(stored) is bytes:
         return KEY_BYTES + len(key) + len(stored)
-    if isinstance(stored, Expiring):
+    if type(stored) is Expiring:
         return DEADLINE_BYTES + len(key) + size_of(key, stored.value)
-    if isinstance(stored, Packed):
+    if type(stored) is Packed:
         return KEY_BYTES + len(key) + _PACKED_BYTES + len(stored.data)
     return (
         KEY_BYTES

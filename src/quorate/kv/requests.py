@@ -5,7 +5,7 @@ are the same bytes as at level 1, so that a reply that was stored then can still
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, final
 
 import msgspec
 
@@ -29,6 +29,7 @@ OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
 
 
+@final
 class Request(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
     """A write.
 
@@ -67,6 +68,7 @@ class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     existed: bool
 
 
+@final
 class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6):
     """Several commands at one instant.
 

@@ -33,7 +33,7 @@ DEADLINE_STEPS: Final = 25
 def string_in(call: Call, key: bytes) -> String | None:
     """Returns the string in a key, or None if it does not exist."""
     value = call.database.get(key)
-    if value is None or isinstance(value, String):
+    if value is None or isinstance(value, (bytes, Growing)):  # quicker than with `String`
         return value
     raise wrong_type()
 

@@ -10,7 +10,7 @@ be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for one 
 
 import re
 from collections.abc import Iterator
-from typing import NamedTuple, cast
+from typing import Final, NamedTuple, cast
 
 from quorate.kv.arguments import (
     DATES,
@@ -21,6 +21,8 @@ from quorate.kv.arguments import (
 from quorate.kv.errors import CommandError
 from quorate.slices import PART_ITEMS, pause_point
 
+_SAFE_DIGITS: Final = 18
+_ZERO: Final = 48
 _is_integer = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch  # no blanks, plus or leading zeros
 MAX_INTEGER = 2**63 - 1
 
@@ -34,6 +36,8 @@ def parse_integer(argument: bytes) -> int:
     Raises:
         CommandError: the argument is none.
     """
+    if len(argument) <= _SAFE_DIGITS and argument.isdigit() and argument[0] != _ZERO:
+        return int(argument)  # by far the most frequent
     if _is_integer(argument) and -MAX_INTEGER - 1 <= (number := int(argument)) <= MAX_INTEGER:
         return number
     raise CommandError("value is not an integer or out of range")

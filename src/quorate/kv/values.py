@@ -1,6 +1,6 @@
 """What a key can hold, and the forms in which a database keeps it."""
 
-from typing import TypeAlias
+from typing import TypeAlias, final
 
 import msgspec
 
@@ -57,6 +57,7 @@ def _part_bytes(length: int) -> int:
     return -(-length // min(6, -(-length // _PART_BYTES)))
 
 
+@final  # `type(x) is Packed` is quick, where `isinstance` asks the metaclass
 class Packed(msgspec.Struct, frozen=True, gc=False):
     """A small collection as one string, which takes a fraction of the memory.
 
@@ -90,6 +91,7 @@ Value: TypeAlias = String | Collection
 Kept: TypeAlias = Value | Packed
 
 
+@final
 class Expiring(msgspec.Struct, frozen=True, gc=False):
     """A value with a time to live.
 
@@ -107,7 +109,7 @@ Stored: TypeAlias = Kept | Expiring
 
 def with_deadline(stored: Stored) -> tuple[Kept, int]:
     """Returns a value, and when it expires; 0 if it does not."""
-    return (stored.value, stored.deadline_ms) if isinstance(stored, Expiring) else (stored, 0)
+    return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
 def type_of(value: Value) -> str:

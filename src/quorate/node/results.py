@@ -3,6 +3,8 @@
 The Clerk has an exception for each error code; docs/protocol.md lists them.
 """
 
+from typing import Final
+
 from quorate.codec.batch import (
     OpenedSession,
     OperationResult,
@@ -32,6 +34,9 @@ BEHIND_TOO_MUCH_WORK = encode_error(
 )
 REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
 READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
+
+_SMALL_INTEGERS: Final = [encode_integer(number) for number in range(128)]
+"""MessagePack stores each of these as the one byte with its value."""
 
 
 def encode_not_leader(leader_address: str | None) -> bytes:
@@ -72,6 +77,8 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     """
     if reply == OK_REPLY:
         return OK
+    if len(reply) == 1 and reply[0] < len(_SMALL_INTEGERS):
+        return _SMALL_INTEGERS[reply[0]]
     try:
         decoded = decode_reply(reply)
     except MalformedError:
