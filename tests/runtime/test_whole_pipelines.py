@@ -8,9 +8,18 @@ import asyncio
 import socket
 
 import pytest
-from tests.runtime.test_client_connections import raw_client, read_to_the_end
+from tests.runtime.test_client_connections import (
+    GET_LARGE,
+    LARGE_REPLY,
+    ping_often,
+    raw_client,
+    read_to_the_end,
+    set_large,
+    until_idle,
+)
 
 from quorate.node.limits import NodeLimits
+from quorate.runtime import read_ahead
 from quorate.runtime.refused_pipeline import REFUSAL
 from quorate.wire.resp_client import encode_command
 
@@ -81,3 +90,35 @@ async def test_a_client_that_reads_needs_no_spool(new_server):
         client.shutdown(socket.SHUT_WR)
         is_complete = await reading == replies()
         assert is_complete
+
+
+@pytest.mark.long
+async def test_a_full_spool_does_not_concern_a_client_that_has_sent_all(new_server, monkeypatch):
+    monkeypatch.setattr(read_ahead, "REFUSE_AFTER_S", 0.01)
+    async with new_server() as server, raw_client(server) as client:
+        await set_large(server)
+        server.spools.memory_bytes = 1024 * MIB  # of other clients
+        for _ in range(2):  # the node pauses the client when it gets the second part
+            await send(client, GET_LARGE * 10)
+            await until_idle(server)
+        await send(client, encode_command("QUIT"))
+        is_complete = await read_to_the_end(client) == LARGE_REPLY * 20 + b"+OK\r\n"
+        assert is_complete
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("last", "has_spool"), [("PING", True), ("RESET", False)])
+async def test_only_a_client_with_a_login_gets_a_spool(new_server, last, has_spool):
+    async with new_server() as server, raw_client(server) as client:
+        await set_large(server)
+        reader, writer = await server.connect()
+        writer.write(encode_command("ACL", "SETUSER", "default", ">secret"))
+        assert await reader.readline() == b"+OK\r\n"
+        await send(client, encode_command("AUTH", "secret") + GET_LARGE * 20 + encode_command(last))
+        await ping_often(reader, writer)
+        await send(client, encode_command("PING") * 1000)
+        await ping_often(reader, writer)
+        await send(client, encode_command("PING") * 1000)
+        await ping_often(reader, writer)
+        assert (server.spools.memory_bytes > 0) == has_spool
+        writer.close()

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from quorate.runtime.clients import SLICE_BYTES, Clients
 from quorate.runtime.spool import BLOCK_BYTES, Spool, SpoolSpace
-from quorate.runtime.tcp import unacknowledged_bytes
+from quorate.runtime.tcp import has_unread_input, unacknowledged_bytes
 
 STALLED_AFTER_S = 0.1
 """A client counts as not reading when its socket has taken no reply for this time."""
@@ -171,10 +171,11 @@ class ReadAhead:
     def _refuse(self, unread_before: int) -> None:
         if self._transport.is_closing():
             return
-        if self._unread_bytes() != unread_before:  # the client reads, but slowly
-            self._schedule_refusal()
-        else:
+        is_sending = has_unread_input(self._transport.get_extra_info("socket"))
+        if is_sending and self._unread_bytes() == unread_before:
             self._on_overflow()
+        else:  # it needs no room, or it reads, but slowly
+            self._schedule_refusal()
 
     def _unread_bytes(self) -> int:
         return unacknowledged_bytes(self._transport.get_extra_info("socket"))

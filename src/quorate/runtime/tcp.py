@@ -9,9 +9,11 @@ only sign of progress is that the system keeps fewer bytes for repetition.
 """
 
 import contextlib
+import fcntl
 import socket
 import struct
 import sys
+import termios
 
 KEEPALIVE_IDLE_S = 30
 """A connection is probed when it has been idle for this time."""
@@ -29,16 +31,21 @@ if sys.platform == "darwin":
         return connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
 
 else:
-    import fcntl
-    import termios
-
     _IDLE = socket.TCP_KEEPIDLE
 
     def unacknowledged_bytes(connection: socket.socket) -> int:
         """Returns how many bytes the system still has to send or repeat."""
-        # tcp(7) calls it SIOCOUTQ, which is the same number.
-        (size,) = struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))
-        return int(size)
+        return _ask(connection, termios.TIOCOUTQ)  # tcp(7) calls it SIOCOUTQ
+
+
+def has_unread_input(connection: socket.socket) -> bool:
+    """Whether bytes have arrived that were not read."""
+    return _ask(connection, termios.FIONREAD) > 0
+
+
+def _ask(connection: socket.socket, request: int) -> int:
+    (size,) = struct.unpack("i", fcntl.ioctl(connection, request, bytes(4)))
+    return int(size)
 
 
 def keep_alive(
