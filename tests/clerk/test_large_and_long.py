@@ -54,13 +54,12 @@ def test_a_request_that_ends_its_connection_is_not_repeated():
     assert clerk.refuse(refusal) == ["disconnect", "4 = CommandError"]
 
 
-@pytest.mark.parametrize(
-    ("reason", "error"),
-    [("work exceeds maximum allowed", "CommandError"), ("OOM no room", "OutOfMemoryError")],
-)
-def test_an_undone_transaction_is_not_repeated(reason, error):
+def test_an_undone_transaction_is_not_in_doubt():
+    undone = "ERR Transaction discarded because of: work exceeds maximum allowed"
     clerk = clerk_with_session()
     clerk.call(put("k", "v"))
-    assert clerk.refuse(f"EXECABORT Transaction discarded because of: {reason}") == [f"3 = {error}"]
+    clerk.refuse("UNKNOWN")
+    clerk.reconnect("a:1")
+    assert clerk.refuse(undone) == ["3 = CommandError"]
     clerk.call(run_script("return 1", [], []))
-    assert clerk.refuse(f"EXECABORT {reason}") == ["4 = ScriptError"]
+    assert clerk.refuse(undone) == ["4 = ScriptError"]

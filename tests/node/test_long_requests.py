@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.node.cluster import Cluster, encode
 from tests.node.test_levels import ask
+from tests.slice_timers import EveryPausePoint
 
 from quorate.kv.requests import Request, Transaction, Watched, encode_request
 from quorate.node.commands import COMMANDS, Parser
@@ -20,8 +21,17 @@ INCREMENTS = [b"QUORATE.EXEC", b"0", *[b"2", b"INCR", b"n"] * 2000]
 LEVEL_6 = Levels(1, 6)
 
 
-def started(levels=LEVELS, **limits):
-    cluster = Cluster(1, limits=NodeLimits(**limits), levels=levels)
+class EveryThousandthPausePoint:
+    def begin(self):
+        self.left = 1000
+
+    def is_over(self):
+        self.left -= 1
+        return self.left <= 0
+
+
+def started(levels=LEVELS, timer=EveryPausePoint, **limits):
+    cluster = Cluster(1, limits=NodeLimits(**limits), levels=levels, timer=timer())
     cluster.run_until_led()
     cluster.settle()
     return cluster, cluster.leader.connect()
@@ -129,3 +139,64 @@ def test_a_node_is_busy_with_a_long_request():
     assert ask(cluster, other, "QUORATE.BUSY") == 0
     client.send(*INCREMENTS)
     assert ask(cluster, other, "QUORATE.BUSY") == 1
+
+
+def restricted(cluster, client):
+    assert ask(cluster, client, "ACL", "SETUSER", "app", "on", ">secret", "+@all", "~n") == b"OK"
+    assert ask(cluster, client, "AUTH", "app", "secret") == b"OK"
+
+
+def test_the_check_of_permissions_does_not_take_a_turn_for_each_command():
+    cluster, client = started(timer=EveryThousandthPausePoint)
+    restricted(cluster, client)
+    client.send(*INCREMENTS)
+    for _ in range(50):
+        cluster.step()
+    assert client.take_replies() == [list(range(1, 2001))]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        [*INCREMENTS, "2", "INCR", "other"],
+        ["MSET", *["n", "1"] * MANY_WORDS, "other", "1"],
+        ["MGET", *["n"] * MANY_WORDS, "other"],
+    ],
+    ids=["transaction", "write", "read"],
+)
+def test_the_last_key_of_a_long_request_needs_permission(words):
+    cluster, client = started(timer=EveryThousandthPausePoint)
+    restricted(cluster, client)
+    assert str(ask(cluster, client, *words)).startswith("NOPERM")
+    assert ask(cluster, client, "EXISTS", "n") == 0
+
+
+def test_watched_keys_count_as_a_part_of_their_transaction():
+    cluster, client = started(large_request=LargeRequestLimits(max_request_bytes=5000))
+    assert ask(cluster, client, "WATCH", *MANY[:10]) == b"OK"
+    refusal = ask(cluster, client, "WATCH", *MANY[10:20])
+    assert str(refusal) == "ERR transaction exceeds maximum allowed size (5000 bytes)"
+    assert str(transact(cluster, client, ["INCR", "n"])[-1]).startswith("EXECABORT")
+
+
+ENDLESS = ["EVAL", "while true do end", "0"]
+
+
+def test_an_undone_transaction_leaves_the_database_as_it_was():
+    cluster, client = started()
+    ask(cluster, client, "CONFIG", "SET", "max-work-ms", "10")
+    ask(cluster, client, "SET", "n", "1")
+    assert str(transact(cluster, client, ["SELECT", "1"], ENDLESS)[-1]).startswith("EXECABORT")
+    assert ask(cluster, client, "GET", "n") == b"1"
+
+
+def test_once_answers_an_undone_transaction_with_a_code_that_every_clerk_knows():
+    # Earlier Clerks take EXECABORT for an unknown outcome, and repeat until their deadline.
+    cluster, client = started(timer=EveryThousandthPausePoint)
+    ask(cluster, client, "CONFIG", "SET", "max-work-ms", "10")
+    ask(cluster, client, "CONFIG", "SET", "maxmemory", "1mb")
+    once = ["ONCE", str(ask(cluster, client, "QUORATE.SESSION"))]
+    reply = ask(cluster, client, *once, "1", "0", "QUORATE.EXEC", "0", "3", *ENDLESS)
+    assert str(reply).startswith("ERR Transaction discarded because of: ")
+    growth = ["4", "SETRANGE", "k", "3000000", "v"]
+    assert str(ask(cluster, client, *once, "2", "0", "QUORATE.EXEC", "0", *growth))[:4] == "OOM "

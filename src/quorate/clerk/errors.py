@@ -7,6 +7,7 @@ cannot tell which.
 
 import enum
 
+from quorate.kv.errors import UNDONE
 from quorate.kv.replies import ErrorReply
 
 
@@ -118,7 +119,6 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "ERR": (Meaning.INVALID, CommandError),
     "WRONGTYPE": (Meaning.INVALID, CommandError),
     "INVALIDOBJ": (Meaning.INVALID, CommandError),
-    "EXECABORT": (Meaning.INVALID, CommandError),
     "OOM": (Meaning.INVALID, OutOfMemoryError),
     "NOAUTH": (Meaning.INVALID, AuthenticationError),
     "WRONGPASS": (Meaning.INVALID, AuthenticationError),
@@ -140,12 +140,16 @@ _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 _TOO_LARGE = tuple(
     f"{what} exceeds maximum" for what in ("key", "request", "string", "transaction")
 )
-_UNDONE = "Transaction discarded because of: "
 
 
 def ends_connection(refusal: ErrorReply) -> bool:
     """Whether the server reads nothing behind the request. At level 1, a large one does that."""
     return refusal.code == "ERR" and refusal.text.startswith("Protocol error")
+
+
+def is_undone(refusal: ErrorReply) -> bool:
+    """Whether a transaction or a script has reached a limit, and has changed nothing."""
+    return refusal.code == "ERR" and refusal.text.startswith(UNDONE)
 
 
 def is_too_large(refusal: ErrorReply) -> bool:
@@ -178,8 +182,6 @@ def exception_of(code: str) -> type[ClerkError]:
 def error_of(refusal: ErrorReply) -> ClerkError:
     """Returns the exception for a call that ends with this error."""
     text = str(refusal)
-    if refusal.code == "EXECABORT" and refusal.text.startswith(f"{_UNDONE}OOM "):
-        return error_of(ErrorReply("OOM", refusal.text.removeprefix(f"{_UNDONE}OOM ")))
     if ends_connection(refusal):
         text = (
             f"ERR request exceeds maximum allowed size of this cluster ({refusal.text}): not "

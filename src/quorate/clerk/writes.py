@@ -26,6 +26,7 @@ from quorate.clerk.errors import (
     error_of,
     exception_of,
     is_too_large,
+    is_undone,
     meaning_of,
 )
 from quorate.clerk.requests import ClerkSession, Fence, SessionRequest, Ticket, WriteCall
@@ -129,7 +130,7 @@ class Writes:
             self._pause(now)
         elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:
             write.in_doubt = True
-        elif refusal.code in {"OOM", "EXECABORT"}:  # decided in the log, for every sending
+        elif refusal.code == "OOM" or is_undone(refusal):  # decided in the log, for every sending
             write.in_doubt = False
         if write.has_ended:
             return failed
@@ -148,7 +149,7 @@ class Writes:
 
     def _final_error(self, write: WriteCall, refusal: ErrorReply) -> ClerkError:
         error = error_of(refusal)
-        if refusal.code == "EXECABORT" and write.operation.is_script:
+        if is_undone(refusal) and write.operation.is_script:
             return ScriptError(str(refusal))
         if write.in_doubt and not isinstance(error, OutcomeUnknownError):
             # A server with other limits may have executed what this one refuses.

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.constant_commands import CONSTANTS
 from quorate.kv.definition import Command
-from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
+from quorate.kv.errors import UNDONE, CommandError, NoRoomError, TooMuchWorkError
 from quorate.kv.keyspace import DATABASES, Call, Keyspace
 from quorate.kv.replies import OK, ErrorReply, Reply
 from quorate.kv.reply_size import reply_bytes
@@ -124,4 +124,4 @@ class Execution:
 def aborted(reason: CommandError) -> ErrorReply:
     """Returns the reply to a transaction that was undone."""
     text = reason.text if reason.code == "ERR" else f"{reason.code} {reason.text}"
-    return ErrorReply("EXECABORT", f"Transaction discarded because of: {text}")
+    return ErrorReply("EXECABORT", UNDONE + text)

@@ -414,6 +414,11 @@ class Parser:
             watched = state.transactions.size - queue.size
             self._check_encoded(watched + queue.calls.encoded_bytes + added)
 
+    def check_watched(self, size: int) -> None:
+        """Raises `CommandError` if watched keys of this size are too many for a transaction."""
+        if self.level >= WORK_LEVEL:
+            self._check_encoded(size)
+
     def _check_length(self, commands: int) -> None:
         most = self._limits.transaction_commands
         if commands > most and self.level < WORK_LEVEL:

@@ -31,7 +31,7 @@ from quorate.node.ready import GatewayReady
 from quorate.node.request_sizes import MANY_WORDS, pending_bytes
 from quorate.node.requests import Request, Write
 from quorate.node.retry_notice import RetryNotice
-from quorate.node.transactions import QUEUED, Queue
+from quorate.node.transactions import QUEUED, WATCHED_BYTES, Queue
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
 
@@ -77,6 +77,7 @@ class Dispatcher:
         self._connections = connections
         self._local_calls: dict[int, LocalCalls] = {}  # by connection
         self._long_requests: dict[int, LongRequest] = {}  # by connection
+        self._slice_began_at = -1  # the long requests of one turn share a slice
         self._sleep_us = 0
         self._audit: list[str] = []
 
@@ -147,9 +148,11 @@ class Dispatcher:
         request = self._long_requests.get(connection.id)
         if request is None:
             job = partial(self._read_request, connection, words, now)
-            request = self._long_requests[connection.id] = LongRequest(job, len(words))
+            request = LongRequest(job, len(words), self._replica.jobs.timer)
+            self._long_requests[connection.id] = request
+        begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:
-            if not request.advance():
+            if not request.advance(begins_slice=begins_slice):
                 return False
         except CommandError:
             del self._long_requests[connection.id]
@@ -187,7 +190,7 @@ class Dispatcher:
         if request is None and command.name in {"exec", "watch"}:
             size += state.transactions.size
             request = (
-                self._watch(arguments, state)
+                self._watch(arguments, state, size)
                 if command.name == "watch"
                 else state.transactions.take_write(state.user)
             )
@@ -294,11 +297,15 @@ class Dispatcher:
         self._guard.check(connection, command, words, now)
         return self._execute_local(command, words, connection, now)
 
-    def _watch(self, words: list[bytes], state: ConnectionState) -> Request | None:
-        """Returns the read of a `WATCH`; None if it is refused."""
+    def _watch(self, words: list[bytes], state: ConnectionState, size: int) -> Request | None:
+        """Returns the read of a `WATCH`; None if it is refused. `size` includes earlier ones."""
         level, transactions = self._parser.level, state.transactions
         if level == 1 or transactions.queue is not None:
             return None
+        try:
+            self._parser.check_watched(size + WATCHED_BYTES * (len(words) - 1))
+        except CommandError as error:
+            raise transactions.refuse("watch", error) from None
         return transactions.watch(state.chosen_database(databases_at(level)), words, state.user)
 
     def _queue(self, connection: Connection, words: list[bytes], now: int) -> None:

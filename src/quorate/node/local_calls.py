@@ -44,10 +44,10 @@ class LocalCalls:
             max_reply_bytes: when the local replies have this size, further local commands fail.
         """
         reply, connection = self.slot.reply, self.slot.connection
-        if not reply or reply.startswith(b"-"):
+        if not reply or (reply.startswith(b"-") and not reply.startswith(b"-EXECABORT ")):
             return
         connection.awaited = None  # frees the reply as soon as it is sent
-        if reply.startswith((b"*-1", b"_")):  # a watched key has changed
+        if reply.startswith((b"*-1", b"_", b"-")):  # a watched key has changed, or it was undone
             connection.state.database = self._database_before
             return
         if not reply.startswith(b"*%d\r\n" % self._length):  # the leader's reply makes no sense

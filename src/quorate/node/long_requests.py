@@ -6,18 +6,8 @@ the request comes after the job, with the time of that turn.
 
 from collections.abc import Callable
 
-from quorate.slices import Slicer
+from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
-
-
-class _EachPausePoint:
-    """Ends a slice at each pause point, so that no clock is needed."""
-
-    def begin(self) -> None:
-        """Has nothing to note."""
-
-    def is_over(self) -> bool:
-        return True
 
 
 class LongRequest:
@@ -28,14 +18,16 @@ class LongRequest:
         kept_bytes: the least memory of the request.
     """
 
-    def __init__(self, job: Callable[[], None], words: int) -> None:
+    def __init__(self, job: Callable[[], None], words: int, timer: SliceTimer | None) -> None:
         self.kept_bytes = ARGUMENT_BYTES * words
         self.begin: Callable[..., None] | None = None
         self._job = job
-        self._slicer = Slicer(_EachPausePoint())
+        self._slicer = Slicer(timer)
 
-    def advance(self) -> bool:
+    def advance(self, *, begins_slice: bool) -> bool:
         """Runs the next part of the job; returns whether it has ended. Exceptions pass through."""
+        if begins_slice:
+            self._slicer.begin_slice()
         if self._slicer.is_paused:
             self._slicer.resume()
         else:

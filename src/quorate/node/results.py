@@ -13,7 +13,7 @@ from quorate.codec.batch import (
     RefusedSession,
     SubmissionOutcomes,
 )
-from quorate.kv.errors import MalformedError
+from quorate.kv.errors import UNDONE, MalformedError
 from quorate.kv.requests import DROPPED_REPLY, OK_REPLY, decode_reply
 from quorate.wire.resp_reply import (
     OK,
@@ -34,6 +34,8 @@ BEHIND_TOO_MUCH_WORK = encode_error(
 )
 REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
 READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
+_UNDONE = UNDONE.encode()
+_ABORTED = b"-EXECABORT " + _UNDONE
 
 _SMALL_INTEGERS: Final = [encode_integer(number) for number in range(128)]
 """MessagePack stores each of these as the one byte with its value."""
@@ -119,4 +121,12 @@ def encode_call_result(result: OperationResult, version: RespVersion) -> bytes:
         case RefusedSession(reason=reason):
             return _REFUSALS[reason]
         case SubmissionOutcomes(outcomes=outcomes):
-            return encode_outcome(outcomes[0], version)
+            return _without_execabort(encode_outcome(outcomes[0], version))
+
+
+def _without_execabort(reply: bytes) -> bytes:
+    """Gives an undone transaction the code of its reason: older Clerks repeat after `EXECABORT`."""
+    if not reply.startswith(_ABORTED):
+        return reply
+    reason = reply[len(_ABORTED) :]
+    return b"-" + reason if reason.startswith(b"OOM ") else b"-ERR " + _UNDONE + reason

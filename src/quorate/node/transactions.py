@@ -21,7 +21,7 @@ from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string
 
 QUEUED = encode_simple_string("QUEUED")
-_WATCHED_BYTES = 300
+WATCHED_BYTES = 300
 """Measured memory of a watched key, without its own bytes."""
 _NOT_SUPPORTED = "transactions are not supported"
 _ABORTED = "Transaction discarded because of previous errors"
@@ -127,7 +127,7 @@ class TransactionState:
                 key = words[position]
                 if (database, key) not in self.watched:
                     self.watched[database, key] = Watched(database, key, index, exists)
-                    self.size += _WATCHED_BYTES + len(key)
+                    self.size += WATCHED_BYTES + len(key)
             return OK
 
         query = Query(INTERNAL.commands[b"WATCH"], words, database, user=user)

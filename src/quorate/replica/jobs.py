@@ -19,6 +19,7 @@ class Jobs:
         taker: waits while a job is paused.
 
     Attributes:
+        timer: read-only.
         is_busy: whether a job is paused; read-only.
         paused_at: when a job was last found paused; None if none ever was. Read-only.
     """
@@ -26,6 +27,7 @@ class Jobs:
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
         self.paused_at: int | None = None
+        self.timer = timer
         self._slicer = Slicer(timer)
         self._taker = taker
         self._is_read = False
