@@ -8,6 +8,7 @@ never from how it is laid out in memory: that may differ after a restore.
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
+from quorate.kv.parts import length_of_few
 from quorate.slices import PART_ITEMS, in_parts
 
 COLLECTIONS_LEVEL: Final = 5
@@ -30,8 +31,8 @@ Parts = Iterator[tuple[object, int]]
 def total_length(elements: Sequence[bytes]) -> int:
     """Returns how many bytes these elements have together."""
     if len(elements) <= PART_ITEMS:
-        return len(elements[0]) if len(elements) == 1 else sum(map(len, elements))
-    return sum(sum(map(len, part)) for part in in_parts(elements))
+        return length_of_few(elements)
+    return sum(length_of_few(part) for part in in_parts(elements))
 
 
 class Collection:

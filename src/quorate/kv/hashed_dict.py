@@ -22,7 +22,7 @@ from zlib import crc32
 
 from mypy_extensions import mypyc_attr
 
-from quorate.kv.parts import PART_STRING_BYTES
+from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.kv.ranks import Ranks, in_order
 from quorate.slices import pause_point
 
@@ -82,7 +82,7 @@ class HashedDict(Generic[ValueT]):
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
         self._ranks: Ranks | None = None  # from the first call of `key_at` on
-        self.key_bytes = sum(map(len, self._directory[0]))
+        self.key_bytes = length_of_few(self._directory[0])
 
     def copy(self) -> Self:
         """Returns an equal one that changes by itself."""

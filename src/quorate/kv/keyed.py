@@ -5,7 +5,7 @@ becomes a `HashedDict`, in the order of that, and never a dict again. Snapshots 
 form.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from quorate.kv.collection import (
@@ -14,8 +14,8 @@ from quorate.kv.collection import (
     Collection,
     Parts,
 )
-from quorate.kv.hashed_dict import HashedDict
-from quorate.kv.parts import PART_STRING_BYTES
+from quorate.kv.hashed_dict import BUCKET_KEYS, HashedDict
+from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128
@@ -86,10 +86,12 @@ class Keyed(Collection, Generic[ValueT]):
         if old is not None:
             self.kept_bytes += self.member_bytes + len(member) + _length(old)
 
-    def pieces(self) -> Iterator[dict[bytes, ValueT]]:
-        """Yields all members with pause points, in an order that may differ between servers."""
+    def pieces(self) -> Iterable[dict[bytes, ValueT]]:
+        """Returns all members with pause points, in an order that may differ between servers."""
         members = self.members
-        return _pieces(members.buckets() if isinstance(members, HashedDict) else iter([members]))
+        if isinstance(members, HashedDict):
+            return _pieces(members.buckets())
+        return [members] if self.content_bytes <= PART_STRING_BYTES else _pieces([members])
 
     def release(self) -> None:
         """Frees all members now, with pause points. No database or walk may have this object."""
@@ -111,7 +113,7 @@ class Keyed(Collection, Generic[ValueT]):
     def name_bytes(self) -> int:
         """The length of all members, without their values."""
         members = self.members
-        return members.key_bytes if isinstance(members, HashedDict) else sum(map(len, members))
+        return members.key_bytes if isinstance(members, HashedDict) else length_of_few(members)
 
     def value_at(self, member: bytes, _now_ms: int, /) -> ValueT | None:
         """Returns the value of a member; None if there is none, or if it has expired."""
@@ -166,7 +168,7 @@ class Keyed(Collection, Generic[ValueT]):
         old_values.release()
 
     def end_recording(self) -> None:
-        if self._old_values is not None:
+        if self._old_values is not None and len(self._old_values) > BUCKET_KEYS:
             self._old_values.release()
         self._old_values = None
         self._old_listed = None
@@ -208,10 +210,10 @@ class Keyed(Collection, Generic[ValueT]):
         return isinstance(members, HashedDict) and members.free(count)
 
 
-def _pieces(buckets: Iterator[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
+def _pieces(buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
     """Yields the buckets, and the members of those with long ones singly."""
     for bucket in buckets:
-        if sum(map(len, bucket)) <= PART_STRING_BYTES:
+        if length_of_few(bucket) <= PART_STRING_BYTES:
             yield bucket
             continue
         for member, value in bucket.items():

@@ -18,20 +18,28 @@ PART_STRING_BYTES: Final = 1024 * 1024
 """To hash or copy this many takes about a millisecond."""
 
 
+def length_of_few(strings: Iterable[bytes]) -> int:
+    """Returns how many bytes these strings have together, without a pause."""
+    length = 0
+    for string in strings:  # compiled, this is faster than `sum` with `map`
+        length += len(string)
+    return length
+
+
 def string_parts(strings: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
     """As `in_parts`, for strings that are hashed or copied: long ones make short parts.
 
     Each part begins at an even position, so pairs stay together.
     """
     count = len(strings)
-    if count <= 2 or (count <= _PART_STRINGS and sum(map(len, strings)) <= PART_STRING_BYTES):
+    if count <= 2 or (count <= _PART_STRINGS and length_of_few(strings) <= PART_STRING_BYTES):
         return (strings,)  # faster than a generator
     return _string_parts(strings)
 
 
 def _string_parts(strings: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
     for part in in_parts(strings, _PART_STRINGS):
-        if sum(map(len, part)) <= PART_STRING_BYTES:
+        if length_of_few(part) <= PART_STRING_BYTES:
             yield part
         else:
             yield from in_parts(part, 2)

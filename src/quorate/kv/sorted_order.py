@@ -26,11 +26,14 @@ class Order:
         self._lasts: list[bytes] = []  # of each chunk
         self._sums: list[int] = []  # a Fenwick tree of their lengths; empty until it is needed
         self._length = len(entries)
-        if entries:
+        if len(entries) > _CHUNK_ENTRIES:
             for part in in_parts(entries, _CHUNK_ENTRIES):
                 self._chunks.append([*part])
                 self._lasts.append(part[-1])
             self._note_change(len(self._chunks) - 1, 0)
+        elif entries:
+            self._chunks.append(entries.copy())
+            self._lasts.append(entries[-1])
 
     def __len__(self) -> int:
         return self._length
