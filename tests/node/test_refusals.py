@@ -6,7 +6,7 @@ from tests.node.test_metrics import PAGE, by_label, call, metrics_of
 
 from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
-from quorate.node.error_counts import ErrorCounts
+from quorate.node.error_counts import MAX_INNER_ERRORS, ErrorCounts
 from quorate.node.limits import NodeLimits
 from quorate.node.refusals import LIMITS, LOG_PERIOD_US, RECENT_US, limit_of
 from quorate.runtime.explanation import explanation
@@ -38,6 +38,7 @@ def findings(cluster):
         (too_much_work(6, 2000), "work-before-level-7"),
         ("ERR script exceeds its budget of work and memory: do less", "work-before-level-7"),
         ("ERR the database is too large for KEYS: use SCAN", "work-before-level-7"),
+        ("ERR BITFIELD takes up to 500 operations", "work-before-level-7"),
         (out_of_memory(), "maxmemory"),
         (f"EXECABORT Transaction undone: {out_of_memory()}", "maxmemory"),
         ("ERR string exceeds maximum allowed size (5 bytes)", "string-size"),
@@ -62,6 +63,13 @@ def test_errors_count_inside_of_arrays_and_not_inside_of_values():
     assert errors.look_at(value + OOM, 2) == ["maxmemory"]
     assert not errors.look_at(b"*1\r\n" + value, 1)
     assert not errors.look_at(value, 1)
+
+
+def test_the_search_of_a_long_reply_is_bounded():
+    errors = ErrorCounts()
+    assert errors.look_at(b"*200001\r\n" + b"+OK\r\n" * 200_000 + OOM, 1) == ["maxmemory"]
+    assert len(errors.look_at(b"*200000\r\n" + OOM * 200_000, 1)) == MAX_INNER_ERRORS
+    assert not errors.look_at(b"-ERR " + b"x" * 1_000_000 + b" exceeds maximum\r\n", 1)
 
 
 def test_the_manual_has_each_limit():

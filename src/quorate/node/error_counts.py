@@ -1,6 +1,7 @@
 """Counts error replies by their code, and finds those that a limit has caused."""
 
 import re
+from itertools import islice
 from typing import Final
 
 from quorate.node.encoded_replies import errors_in, split_replies
@@ -15,18 +16,24 @@ _OTHER = "other"
 _LONGEST_CODE: Final = 32
 _MINUS: Final = 0x2D
 _STAR: Final = 0x2A
-_INNER_ERROR: Final = re.compile(rb"\n(-[A-Z][^\n]*)")
+_INNER_ERROR: Final = re.compile(rb"\n(-(?:ERR|EXECABORT|OOM) [^\n]{0,256})")
+MAX_INNER_ERRORS: Final = 2048
+"""Only these first errors inside of a reply are looked at, because the search cannot pause."""
+_MAX_WALKED_BYTES: Final = 64 * 1024
 
 
 def _is_error(reply: bytes) -> bool:
     return len(reply) > 0 and reply[0] == _MINUS
 
 
-def _limits_in(replies: bytes) -> list[str] | None:
-    # The search is quick, but also finds lines of values. Only the walk tells them from errors.
-    if not (_is_error(replies) or any(map(limit_of, _INNER_ERROR.findall(replies)))):
-        return None
-    return [limit for limit in map(limit_of, errors_in(replies)) if limit is not None]
+def _limits_in(replies: bytes) -> list[str]:
+    """The search also finds a value that holds an encoded error. Only the slow walk does not."""
+    errors = [match[1] for match in islice(_INNER_ERROR.finditer(replies), MAX_INNER_ERRORS)]
+    if errors and len(replies) <= _MAX_WALKED_BYTES:
+        errors = list(errors_in(replies))
+    elif _is_error(replies):
+        errors.insert(0, replies[: replies.index(b"\n")])
+    return [limit for limit in map(limit_of, errors) if limit is not None]
 
 
 class ErrorCounts:

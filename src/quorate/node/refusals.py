@@ -34,8 +34,8 @@ LIMITS = {
     "work": Limit(TOO_MUCH_WORK, "do less at a time, or raise it with CONFIG SET max-work-ms"),
     "work-before-level-7": Limit(
         "too many (?:members|scripts) for one command|script exceeds its budget|too large for KEYS"
-        r"|looks at (?:more than )?\d+ bytes|LCS takes strings of",
-        "do less at a time, or raise the level of the cluster with `quorate upgrade`",
+        r"|looks at (?:more than )?\d+ bytes|LCS takes strings of|BITFIELD takes up to",
+        "do less at a time, or raise the cluster to level 7; see docs/upgrade.md",
     ),
     "maxmemory": Limit(
         "OOM command not allowed|^-OOM ", "remove keys, or raise it with CONFIG SET maxmemory"
@@ -59,12 +59,15 @@ LIMITS = {
 }
 """By the names that metrics, log and status show. The first one that matches counts."""
 
+_SEARCHED_BYTES = 256
+"""A script can answer with an error of megabytes."""
 _PATTERNS = {name: re.compile(limit.pattern.encode()) for name, limit in LIMITS.items()}
 _ANY = re.compile("|".join(limit.pattern for limit in LIMITS.values()).encode())
 
 
 def limit_of(error: bytes) -> str | None:
     """Returns the name of the limit that has caused an encoded error, if one has."""
+    error = error[:_SEARCHED_BYTES]
     if _ANY.search(error) is None:
         return None
     return next(name for name, pattern in _PATTERNS.items() if pattern.search(error))
