@@ -17,6 +17,8 @@ LINGER_S = 1.0
 """For this time after the last reply, input of the client is read and dropped."""
 PIECE_BYTES: Final = 64 * 1024
 """The most that a transport holds of a client's replies at a time."""
+CUT_BYTES: Final = 4 * 1024 * 1024
+"""So much of a client's replies is cut into pieces in one pass of the event loop."""
 TLS_READ_BYTES: Final = 64 * 1024
 """The most that is decrypted at a time. With the rest of a record, it fits into the read buffer."""
 PLAIN_TEXT_REFUSAL: Final = (
@@ -46,7 +48,9 @@ class ReplyWriter:
         )
         self._given = 0
         self._pieces: deque[bytes] = deque()
-        self._waiting_bytes = 0
+        self._uncut: deque[memoryview] = deque()  # behind the pieces
+        self._is_cut_scheduled = False
+        self._waiting_bytes = 0  # of both; 0 unless it is paused
         self._is_paused = False
         self._end: Callable[[], None] | None = None
 
@@ -64,18 +68,16 @@ class ReplyWriter:
         if not self._is_paused:
             written = self._write_at_once(rest)
             rest = rest[written:]
-        while rest:
-            piece = bytes(rest[:PIECE_BYTES])
-            rest = rest[PIECE_BYTES:]
-            if self._is_paused:
-                self._pieces.append(piece)
-                self._waiting_bytes += len(piece)
-            else:
-                self._give(piece)
+        if rest:
+            self._uncut.append(rest)
+            self._waiting_bytes += len(rest)
+            self._give_waiting()
+            if not self._is_cut_scheduled:
+                self._cut()
 
     def end_with(self, end: Callable[[], None]) -> None:
         """Calls `end` as soon as the transport has everything that was written."""
-        if self._pieces:
+        if self._waiting_bytes:
             self._end = end
         else:
             self._finish(end)
@@ -87,11 +89,8 @@ class ReplyWriter:
     def resume(self) -> None:
         """Goes on writing: the transport is empty."""
         self._is_paused = False
-        while self._pieces and not self._is_paused:
-            piece = self._pieces.popleft()
-            self._waiting_bytes -= len(piece)
-            self._give(piece)
-        if self._end is not None and not self._pieces:
+        self._give_waiting()
+        if self._end is not None and not self._waiting_bytes:
             end, self._end = self._end, None
             self._finish(end)
 
@@ -99,8 +98,30 @@ class ReplyWriter:
         """Drops everything that is unsent."""
         self._descriptor = None
         self._pieces.clear()
+        self._uncut.clear()
         self._waiting_bytes = 0
         self._end = None
+
+    def _give_waiting(self) -> None:
+        while self._waiting_bytes and not self._is_paused:
+            piece = self._pieces.popleft() if self._pieces else self._cut_piece()
+            self._waiting_bytes -= len(piece)
+            self._give(piece)
+
+    def _cut(self) -> None:
+        for _ in range(CUT_BYTES // PIECE_BYTES):
+            if not self._uncut:
+                break
+            self._pieces.append(self._cut_piece())
+        self._is_cut_scheduled = bool(self._uncut)
+        if self._is_cut_scheduled:
+            asyncio.get_running_loop().call_soon(self._cut)
+
+    def _cut_piece(self) -> bytes:
+        rest = self._uncut.popleft()
+        if len(rest) > PIECE_BYTES:
+            self._uncut.appendleft(rest[PIECE_BYTES:])
+        return bytes(rest[:PIECE_BYTES])
 
     def _write_at_once(self, data: memoryview) -> int:
         """Writes to the socket, past the empty transport; returns how many bytes it has taken."""
