@@ -1,12 +1,11 @@
 """The state of a cluster outside of a node: a snapshot is read, and entries are applied to it."""
 
 from dataclasses import dataclass
-from typing import Self, cast
+from typing import Self
 
 from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
 from quorate.archive.errors import DamageError, reading
 from quorate.archive.names import format_date
-from quorate.kv.keys import INTERNAL
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
@@ -17,8 +16,6 @@ from quorate.replica.settings import SessionLimits
 from quorate.storage.disk import Readable
 from quorate.storage.snapshot_file import read_sections
 from quorate.wire.announcement import LEVELS
-
-_KEYSPACE = Query(INTERNAL.commands[b"KEYSPACE"], [b"KEYSPACE"])
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +82,7 @@ class Replay:
     @property
     def keys(self) -> int:
         """How many keys all databases have."""
-        databases = cast(list[tuple[int, int, int]], self.state.query(_KEYSPACE))
+        databases = self.machine.figures(is_entry_open=False).databases
         return sum(keys for keys, _, _ in databases)
 
     def date_of(self, entry: Entry, clock_offsets: ClockOffsets) -> int:

@@ -230,11 +230,6 @@ def element(call: Call, key: bytes) -> Reply:
     return max(len(first), len(last), value.content_bytes // len(value))
 
 
-@INTERNAL.command("KEYSPACE", "readonly", "The `Counts` of each database.")
-def keyspace(call: Call) -> Reply:
-    return [database.counts() for database in call.keyspace.databases]
-
-
 @INTERNAL.command(
     "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
 )
