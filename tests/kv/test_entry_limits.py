@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 from tests.kv.server import Server
-from tests.slice_timers import run_in_slices
+from tests.slice_timers import EveryPausePoint, run_in_slices
 
 from quorate.kv.keyspace import MAX_EXCESS_BYTES
 from quorate.kv.level1 import encode_command
@@ -23,6 +23,7 @@ from quorate.kv.requests import (
 )
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.kv.writes import decode_long_write
+from quorate.slices import Slicer
 
 MIB = 1024 * 1024
 MALFORMED = ErrorReply("ERR", "malformed command")
@@ -223,13 +224,13 @@ def to_bytes(word):
 
 def test_full_cluster_serves_reads_and_deletions():
     server = Server()
-    server.write("SET", "string", bytes(16 * MIB))
+    server.write("MSET", "string", bytes(16 * MIB), "longer", bytes(20 * MIB))
     server.write("RPUSH", "list", *[bytes(MIB)] * 12)
     server.write("MSET", *range(100))
     server.apply(SetMaxMemory("", 1))
     script = "redis.call('LTRIM', 'list', 0, 0) return redis.call('DEL', 2)"
-    calls = [("GETDEL", "string"), ("DEL", 0), ("EVAL", script, 0), ("EXPIRE", 4, 9), ("FLUSHALL",)]
-    assert server.transact(*calls) == [bytes(16 * MIB), 1, 1, 1, OK]
+    calls = [("GETDEL", "string"), ("DEL", 0, "longer"), ("EVAL", script, 0), ("EXPIRE", 4, 9)]
+    assert server.transact(*calls, ("FLUSHALL",)) == [bytes(16 * MIB), 2, 1, 1, OK]
     assert figures(server).data_bytes == 0
 
 
@@ -288,12 +289,27 @@ def test_removed_values_are_freed_although_no_turn_comes_between(level, way):
     del snapshot
 
 
-def test_large_value_is_freed_at_leisure_while_no_new_data_takes_its_place():
+@pytest.mark.parametrize("removal", [("DEL", "list"), ("FLUSHALL",)])
+@pytest.mark.parametrize("way", ["entry", "transaction", "script"])
+def test_large_value_is_freed_at_leisure_while_no_new_data_takes_its_place(way, removal):
+    """After a transaction or script, the next write waited until nearly all was freed."""
     server = Server()
-    server.write("RPUSH", "list", *[bytes(2_000)] * 5_000)
-    server.write("DEL", "list")
+    server.write("RPUSH", "list", *[bytes(2_000)] * 10_000)
+    if way == "transaction":
+        server.transact(removal)
+    elif way == "script":
+        server.write("EVAL", "redis.call(unpack(ARGV))", 0, *removal)
+    else:
+        server.write(*removal)
     server.write("SET", "k", 1)
-    assert server.machine.free()
+    assert all(server.machine.free() for _ in range(15))
+
+
+def test_databases_that_undo_keeps_count():
+    """Each took 3 KB and counted a twentieth of that."""
+    server = limited(MIB)
+    with peak_below(8 * MIB):
+        assert_aborted(server, [("SET", "k", 1), ("FLUSHDB",)] * 5_000, "OOM")
 
 
 # ---------------------------------------------------------------------- slices
@@ -315,6 +331,15 @@ def test_long_transaction_pauses_and_shows_the_figures_from_before(max_work_ms):
     assert pauses > 50
     assert reply == twin.transact(*calls)
     assert server.machine.digest() == twin.machine.digest()
+
+
+def test_machine_with_a_cancelled_transaction_is_freed_in_steps():
+    """A snapshot from the leader ends an open entry."""
+    server, slicer = Server(), Slicer(EveryPausePoint())
+    server.write("MSET", *range(10_000))
+    slicer.run(lambda: server.transact(*[("INCR", "k")] * 1_000))
+    slicer.cancel()
+    assert len([*server.machine.dismantle()]) > 10
 
 
 @pytest.mark.parametrize("wrong", [(0, []), (16, [b"PING"]), (-1, [b"PING"]), (0, 5), "call"])

@@ -143,6 +143,20 @@ def test_a_bit_in_a_long_string_costs_little():
     assert server.read("BITPOS", "long", 0) == 500
 
 
+def test_first_changes_of_many_strings_pause_although_they_cost_little():
+    """Each copies its string. A transaction made 200 copies of 2 MB between two pauses."""
+    server = Server()
+    for key in range(20):
+        server.write("SET", key, bytes(100_000))
+    calls = [("SETBIT", key, 1, 1) for key in range(20)]
+    assert run_in_slices(lambda: server.transact(*calls))[1] >= 40
+
+
+def test_repeated_options_are_searched_in_slices():
+    words = [b"SET", b"k", b"v", *[b"NX"] * 20_000]
+    assert run_in_slices(lambda: COMMANDS[b"SET"].used_keys(words))[1] >= 5
+
+
 def test_the_undo_of_bitfield_restores_length_and_bytes():
     server = Server()
     server.write("APPEND", "k", "abc")

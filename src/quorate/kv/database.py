@@ -362,9 +362,8 @@ class Database:
     def move(self, key: bytes, to: "Database") -> None:
         """Moves an existing key to another database, which does not have it."""
         value, deadline_ms, is_original = self._take_out(key)
-        if is_original and isinstance(
-            value, String
-        ):  # whether it is copied differs between servers
+        # Whether a string is copied differs between servers, so it always counts.
+        if is_original and isinstance(value, String):
             self._journal.kept_bytes += len(value)
             is_original = False
         if isinstance(value, Growing):  # the databases count their walks by themselves

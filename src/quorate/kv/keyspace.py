@@ -39,6 +39,7 @@ FREED_PER_STEP = 500
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
 """Data and removed values together may take this much more than the data took before."""
 _DATABASE_BYTES: Final = 8 * 1024
+"""The computed memory of a dropped database, without its keys. It belongs to level 7."""
 
 STEPS_PER_PAUSE: Final = 5_000
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
@@ -179,7 +180,7 @@ class Keyspace:
                 self._ledger.size -= database.size
                 if self._journal.is_open:
                     self._recorded_drops.append(database)
-                    self._journal.kept_bytes += database.size
+                    self._journal.kept_bytes += _DATABASE_BYTES + database.size
                 else:
                     self._drop(database)
                 self.databases[number] = Database(self.clock, self._ledger, self._journal)
@@ -229,6 +230,12 @@ class Keyspace:
             self._drop(self._recorded_drops.pop())
         self._old_databases.clear()
 
+    def abandon(self) -> None:
+        """Leaves all data to `free`, also if a recording was cancelled at any point."""
+        self._recordings = 1
+        self.end_recording()
+        self.clear()
+
     @property
     def next_deadline_ms(self) -> int | None:
         """No key expires before this time; None if none does."""
@@ -271,7 +278,7 @@ class Keyspace:
             if ledger.size + ledger.waiting_bytes + needed <= self._most_bytes or not self.free():
                 return
             pause_point()
-        self._most_bytes = ledger.size + MAX_EXCESS_BYTES
+        self._most_bytes = ledger.size + self._journal.kept_bytes + MAX_EXCESS_BYTES
 
 
 class Call:

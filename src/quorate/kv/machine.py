@@ -397,7 +397,7 @@ class KeyValueMachine:
 
     def dismantle(self) -> Iterator[None]:
         """Frees the keys, some with each step. The machine cannot be used afterwards."""
-        self._keyspace.clear()
+        self._keyspace.abandon()
         while self._keyspace.free():
             yield
 

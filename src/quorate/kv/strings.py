@@ -146,8 +146,11 @@ def strlen(call: Call, key: bytes) -> Reply:
 
 
 def _key_of_set(words: list[bytes]) -> UsedKeys:
-    reads = any(word[:5].upper() in {b"GET", b"IFEQ"} for word in words[3:])
-    return [(words[1], READ | WRITE if reads else WRITE)]
+    for number in range(3, len(words)):
+        _pause_at(number)  # options may repeat
+        if words[number][:5].upper() in {b"GET", b"IFEQ"}:
+            return [(words[1], READ | WRITE)]
+    return [(words[1], WRITE)]
 
 
 @STRINGS.command(

@@ -50,7 +50,7 @@ def execute(call: Call, command: Command, words: list[bytes], budget: Budget) ->
         budget.look_at(_work(call, command, words))
         key = command.returned_key(words)
         if key is not None:  # this write must not take effect if its reply is refused
-            call.check_reply(total_length(call, key))
+            call.check_reply(_length(call, key))
         reply = command.execute_in_entry(call, words)
         size = reply_bytes(reply)
         if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
@@ -61,7 +61,7 @@ def execute(call: Call, command: Command, words: list[bytes], budget: Budget) ->
     return reply
 
 
-def total_length(call: Call, *keys: bytes) -> int:
+def _length(call: Call, *keys: bytes) -> int:
     """Returns the total length of some strings."""
     values = [call.database.get(key) for key in keys]
     return sum(len(value) for value in values if isinstance(value, String))
@@ -70,7 +70,7 @@ def total_length(call: Call, *keys: bytes) -> int:
 def _work(call: Call, command: Command, words: list[bytes]) -> int:
     """Returns about how many bytes a command looks at, if it can take long."""
     if command.group == "bitmap":
-        length = total_length(call, *command.syntax.keys_of(words))
+        length = _length(call, *command.syntax.keys_of(words))
         # Level 2 counts only the strings, and never changes.
         return length if command.level == 2 else length + _WORK_PER_KEY * len(words)
     match words[0]:
@@ -82,7 +82,7 @@ def _work(call: Call, command: Command, words: list[bytes]) -> int:
                 return len(value or b"") // _COPIED_PER_WORK
             return _WORK_PER_KEY * len(value) if words[0] == b"COPY" else 0
         case b"LCS":
-            return lcs_work(total_length(call, words[1]), total_length(call, words[2]))
+            return lcs_work(_length(call, words[1]), _length(call, words[2]))
         case b"MEMORY":
             return _WORK_PER_KEY * MAX_SAMPLES if len(words) > 3 else 0  # with SAMPLES
         case b"OBJECT" if call.level >= COLLECTIONS_LEVEL and len(words) == 3:

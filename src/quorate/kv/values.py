@@ -11,6 +11,7 @@ from quorate.kv.string_parts import copy_string
 from quorate.slices import pause_point
 
 _PART_BYTES = 2 * 1024 * 1024
+_UNNOTICED_BYTES = 16 * 1024
 
 
 class Growing(bytearray):
@@ -28,9 +29,9 @@ class Growing(bytearray):
 
     @classmethod
     def copy_of(cls, content: bytes | bytearray, walks: int) -> "Growing":
-        """Returns one with this content. It may pause."""
+        """Returns one with this content. It pauses by itself, for this work is not counted."""
         copy = cls(walks)
-        if len(content) <= _PART_BYTES:
+        if len(content) <= _UNNOTICED_BYTES:
             copy += content
             return copy
         part = _part_bytes(len(content))
