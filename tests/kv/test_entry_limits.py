@@ -361,6 +361,12 @@ def test_many_words_are_decoded_in_slices():
     assert Server().apply(Request(0, "", [*words, 5])) == MALFORMED
 
 
+def test_copies_of_a_long_reply_have_pause_points_between_them():
+    """Three copies of 60 MB took 190 ms together."""
+    reply = [bytes(10_000)] * 200
+    assert run_in_slices(lambda: encode_reply(reply, cuts_arrays=True))[1] >= 3
+
+
 @pytest.mark.parametrize("cuts_arrays", [False, True])
 def test_long_reply_is_measured_encoded_and_decoded_in_slices(cuts_arrays):
     items = [b"%04d" % n for n in range(10_000)]

@@ -258,7 +258,11 @@ def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
     parts = (_pack_items(part, cuts_arrays=cuts_arrays) for part in in_parts(items))
     if not cuts_arrays:
         return [item for part in parts for item in part]
-    return msgspec.msgpack.Ext(_PARTS, _encoder.encode([*map(_encoder.encode, parts)]))
+    encoded = [*map(_encoder.encode, parts)]
+    pause_point()
+    whole = _encoder.encode(encoded)
+    pause_point()
+    return msgspec.msgpack.Ext(_PARTS, whole)
 
 
 def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object]:
