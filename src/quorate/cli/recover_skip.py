@@ -46,6 +46,11 @@ class PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for 
 def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
     """Refuses unless exactly these commands of the log fail."""
     for place in places:
+        if place.entry > data.last_index:
+            raise CommandFailure(
+                f"the log in {data.location} ends with index {data.last_index}, before command "
+                f"{place}, so it may lack acknowledged writes: choose the node as {PAGE} says"
+            )
         if data.command_at(place) is None:
             raise CommandFailure(
                 f"there is no command {place} to apply in {data.location}, which has a snapshot up "
