@@ -434,6 +434,21 @@ def test_loss_repeats_everything_once():
     assert (submission.first_seq, len(submission.commands)) == (1, 3)
 
 
+def test_refusal_repeats_nothing_that_is_in_the_log():
+    """With large writes, the repetition filled the log further and was refused again."""
+    world = Quiet()
+    world.open()
+    for client in (0, 1, 2):
+        world.write(client, b"x")
+    (_, *refused), world.under_way = world.under_way, []
+    for ticket, _ in refused:
+        world.gateway.take_report(NotProposed(ticket), world.now)
+    world.now += LIMITS.retry_delay_us
+    world.turn()
+    _, submission = world.take_only(Submission)
+    assert (submission.first_seq, len(submission.commands)) == (2, 2)
+
+
 def test_abandoned_first_write_is_fenced():
     world = Quiet()
     world.open()

@@ -76,7 +76,7 @@ class OwnSession:
         self._queued: deque[PendingWrite] = deque()
         self._outstanding: deque[PendingWrite] = deque()
         self._next_seq = 1
-        self._must_repeat = False
+        self._repeat_from: int | None = None  # the number from which writes are submitted again
         self._epoch = 0
         self._retry_at = 0
         self._used_at = 0
@@ -136,7 +136,8 @@ class OwnSession:
         """Returns when `take_submissions` has something, if there is a leader then."""
         if self._session is None:
             return None if self._opening else self._retry_at
-        if self._must_repeat or (self._queued and self._next_seq < self._end_of_window):
+        has_new = bool(self._queued) and self._next_seq < self._end_of_window
+        if has_new or self._repeat_from is not None:
             return self._retry_at
         return max(self._retry_at, self._used_at + self._limits.session_keepalive_us)
 
@@ -148,9 +149,9 @@ class OwnSession:
 
     def _take_unsubmitted(self) -> list[PendingWrite]:
         writes: list[PendingWrite] = []
-        if self._must_repeat:
-            writes.extend(self._outstanding)
-            self._must_repeat = False
+        first, self._repeat_from = self._repeat_from, None
+        if first is not None:
+            writes = [each for each in self._outstanding if each.seq + len(each.commands) > first]
         queued, outstanding = self._queued, self._outstanding
         end_of_window = self._end_of_window
         while queued and self._next_seq < end_of_window:
@@ -189,11 +190,17 @@ class OwnSession:
                 self._retry_at = now + self._limits.command_timeout_us
 
     def not_proposed(self, ticket: int, now: int) -> None:
-        """Repeats a submission that reached no log."""
+        """Repeats a submission that reached no log, and the writes behind it."""
         attempt = self._attempts.pop(ticket)
         for write in attempt.writes:
             write.submissions -= 1
-        self._repeat(attempt)
+        if attempt.session == 0:
+            self._repeat(attempt)
+        elif attempt.epoch == self._epoch:  # earlier writes have outcomes of their own
+            first = self._repeat_from
+            self._repeat_from = (
+                attempt.first_seq if first is None else min(first, attempt.first_seq)
+            )
         self._retry_at = now + self._limits.retry_delay_us
 
     def interrupted(self, ticket: int, now: int) -> None:
@@ -292,7 +299,7 @@ class OwnSession:
             self._incarnation -= 1  # the same incarnation gets the same session
         elif attempt.epoch == self._epoch:
             # All unanswered writes are submitted again, once for all submissions of this epoch.
-            self._must_repeat = True
+            self._repeat_from = 0
             self._epoch += 1
 
     def _expire(self) -> None:
@@ -303,7 +310,7 @@ class OwnSession:
         self._outstanding.clear()
         self._session = None
         self._epoch += 1
-        self._must_repeat = False
+        self._repeat_from = None
 
     def _settle_rest(self, write: PendingWrite, reply: bytes) -> None:
         """Gives this reply to all commands of a write that have none."""
