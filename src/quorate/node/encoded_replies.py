@@ -2,24 +2,38 @@
 
 from collections.abc import Iterator
 
+from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
 
-def split_replies(data: bytes, end: int = 0) -> Iterator[bytes]:
-    """Yields each of the encoded replies that follow each other from this offset on."""
+
+def end_of_replies(data: bytes, end: int, missing: int) -> int:
+    """Returns where this many encoded replies end that follow each other from an offset on."""
+    singly = 0  # lines until the next attempt to match many
+    while missing:
+        if not singly and missing >= SMALL_REPLIES:
+            run = match_small_replies(data, end)
+            if run is not None:
+                end, missing = run.end(), missing - SMALL_REPLIES
+                continue
+            singly = SMALL_REPLIES
+        line = data[end : data.index(b"\n", end) + 1]
+        end, missing, singly = end + len(line), missing - 1, max(0, singly - 1)
+        match line[:1]:
+            case b"$" if int(line[1:]) >= 0:
+                end += int(line[1:]) + 2
+            case b"*" | b"~":
+                missing += max(0, int(line[1:]))
+            case b"%":
+                missing += 2 * int(line[1:])
+            case _:
+                pass
+    return end
+
+
+def split_replies(data: bytes) -> Iterator[bytes]:
+    """Yields each of the encoded replies."""
+    end = 0
     while end < len(data):
-        begin, missing = end, 1
-        while missing:
-            line = data[end : data.index(b"\n", end) + 1]
-            end += len(line)
-            missing -= 1
-            match line[:1]:
-                case b"$" if int(line[1:]) >= 0:
-                    end += int(line[1:]) + 2
-                case b"*" | b"~":
-                    missing += max(0, int(line[1:]))
-                case b"%":
-                    missing += 2 * int(line[1:])
-                case _:
-                    pass
+        begin, end = end, end_of_replies(data, end, 1)
         yield data[begin:end]
 
 

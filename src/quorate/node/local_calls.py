@@ -6,14 +6,12 @@ The node executes the command afterwards, and puts its reply in place of the `PO
 """
 
 from collections.abc import Callable
-from itertools import islice
 
 from quorate.kv.errors import CommandError
 from quorate.node.connection import Slot
-from quorate.node.encoded_replies import split_replies
+from quorate.node.encoded_replies import end_of_replies
 from quorate.node.results import UNKNOWN
 from quorate.node.transactions import Queue
-from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
 from quorate.wire.resp_reply import encode_error
 
 
@@ -56,8 +54,8 @@ class LocalCalls:
         parts: list[bytes] = []
         copied, end, passed, size = 0, reply.index(b"\n") + 1, 0, 0
         for position, database, words in self._calls:
-            begin = _skip_replies(reply, end, position - passed)
-            end, passed = _skip_replies(reply, begin, 1), position + 1
+            begin = end_of_replies(reply, end, position - passed)
+            end, passed = end_of_replies(reply, begin, 1), position + 1
             connection.state.database = database
             if size >= max_reply_bytes:
                 text = f"reply exceeds maximum allowed size ({max_reply_bytes} bytes)"
@@ -72,16 +70,3 @@ class LocalCalls:
             copied = end
         connection.state.database = self._database_after
         self.slot.reply = b"".join([*parts, reply[copied:]])
-
-
-def _skip_replies(data: bytes, position: int, count: int) -> int:
-    """Returns where a number of encoded replies end."""
-    while count:
-        step = min(count, SMALL_REPLIES)
-        run = match_small_replies(data, position) if step == SMALL_REPLIES else None
-        if run is None:
-            position += sum(map(len, islice(split_replies(data, position), step)))
-        else:
-            position = run.end()
-        count -= step
-    return position
