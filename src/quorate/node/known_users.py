@@ -52,7 +52,7 @@ class KnownUsers:
         machine = state.machine
         if not isinstance(machine, KeyValueMachine) or machine.users is self._replicated:
             return None
-        if state.is_entry_open or state.last_applied < self._saved_index:
+        if state.last_applied < self._saved_index:
             return None
         before, self._replicated = self._replicated, machine.users
         self._add_admin()
