@@ -21,17 +21,18 @@ class Jobs:
     Attributes:
         timer: read-only.
         is_busy: whether a job is paused; read-only.
+        began_at: when the last job that paused has begun; read-only.
         paused_at: when a job was last found paused; None if none ever was. Read-only.
     """
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
+        self.began_at = 0
         self.paused_at: int | None = None
         self.timer = timer
         self._slicer = Slicer(timer)
         self._taker = taker
         self._is_read = False
-        self._began_at = 0
         self._entries_wait = False
         self._reads_wait = False
 
@@ -46,7 +47,7 @@ class Jobs:
         self.is_busy, self.paused_at = self._slicer.is_paused, now
         if not self.is_busy:
             self._entries_wait, self._reads_wait = True, self._is_read
-            self._taker.held_up(now - self._began_at, now)
+            self._taker.held_up(now - self.began_at, now)
 
     @property
     def may_apply(self) -> bool:
@@ -76,7 +77,7 @@ class Jobs:
         self._slicer.run(job)
         if self._slicer.is_paused:
             self.is_busy = True
-            self.paused_at = self._began_at = now
+            self.paused_at = self.began_at = now
 
     def cancel(self) -> None:
         """Ends the paused job. The state stays busy, since it may be half changed."""

@@ -53,7 +53,7 @@ While clients write, the leader appends none of its own.
 """
 
 MAX_APPLY_LAG_MS = 10_000
-"""A busy server with an older entry to apply is behind, and its clients should go elsewhere."""
+"""A follower that begins an entry later than this is behind, so clients should go elsewhere."""
 _RECENTLY_US = 500_000
 
 
@@ -130,9 +130,10 @@ class Replica(Generic[QueryT, ResultT]):
         index = self.state.last_applied + 1
         if not self._has_caught_up or index <= raft.log_start.index:
             return False
-        return index > raft.commit_index or (
-            raft.time_ms(now) - raft.committed_entry(index).time_ms <= MAX_APPLY_LAG_MS
-        )
+        if raft.is_leader or index > raft.commit_index:
+            return True
+        began_ms = raft.time_ms(now) - (now - self.jobs.began_at) // 1000
+        return began_ms - raft.committed_entry(index).time_ms <= MAX_APPLY_LAG_MS
 
     # ------------------------------------------------------------------ operations and reads
 
