@@ -214,7 +214,7 @@ class Gateway:
     @property
     def is_idle(self) -> bool:
         """Whether every request is answered and every answer was given out."""
-        if self._active or self._wanting_room:
+        if self._active or self._wanting_room or self._reporter.is_paused:
             return False
         if not self._pending.is_empty or not self._reads.is_empty:
             return False
@@ -288,6 +288,7 @@ class Gateway:
         self._commands.begin_turn()
         self._reads.begin_turn()
         if self._reporter.is_paused:
+            self._reporter.begin_slice()  # a paused job has used up the first one
             self._reporter.resume()
 
     def end_turn(self, ready: GatewayReady) -> None:

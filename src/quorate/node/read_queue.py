@@ -4,12 +4,18 @@ A read that may take long runs in slices, the encoding of its reply included. Wh
 again, quick reads come first, and then long ones in the order in which they began to wait.
 """
 
+from typing import Final
+
 from quorate.kv.query import Query
-from quorate.kv.replies import Reply
+from quorate.kv.replies import ErrorReply, Reply
 from quorate.node.client_memory import ClientMemory
 from quorate.node.connection import Connection, Slot
+from quorate.node.requests import Read
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply
+
+QUICK_REPLY_BYTES: Final = 4 * 1024 * 1024
+"""A read with a larger reply is a long one, whatever its command."""
 
 
 class ReadQueue:
@@ -47,8 +53,8 @@ class ReadQueue:
             if self._jobs.is_busy:
                 self._quick[connection.id] = connection
                 return False
-            self._set_reply(slot, self._execute(slot))
-            return True
+            if self._answer_at_once(slot, read):
+                return True
         if not self._jobs.may_read:
             if slot is not self._running:
                 self._long[connection.id] = connection
@@ -83,14 +89,28 @@ class ReadQueue:
         self._quick.pop(connection.id, None)
         self._long.pop(connection.id, None)
 
-    def _execute(self, slot: Slot) -> bytes:
-        read = slot.read
-        assert read is not None
-        return encode_reply(read.reply(self._replica.query(read.query)), slot.protocol)
+    def _answer_at_once(self, slot: Slot, read: Read) -> bool:
+        """Answers a quick read; returns False if it is a long one, because its reply is large."""
+        query: object = read.query  # an embedded machine has queries of its own
+        if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
+            limited = Query(
+                query.command, query.words, query.database, QUICK_REPLY_BYTES, query.user
+            )
+            result = self._replica.query(limited)
+            if type(result) is ErrorReply and result.text.startswith("reply exceeds"):
+                slot.read = Read(query, read.reply, may_take_long=True)
+                return False
+        else:
+            result = self._replica.query(read.query)
+        self._set_reply(slot, encode_reply(read.reply(result), slot.protocol))
+        return True
 
     def _execute_running(self) -> None:
-        assert self._running is not None
-        self._reply = self._execute(self._running)
+        slot = self._running
+        assert slot is not None
+        read = slot.read
+        assert read is not None
+        self._reply = encode_reply(read.reply(self._replica.query(read.query)), slot.protocol)
 
     def _take_reply(self) -> bytes:
         reply, self._reply, self._running = self._reply, b"", None
