@@ -8,6 +8,7 @@ import math
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
 
+from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
@@ -260,3 +261,125 @@ def test_reply_before_a_large_one_is_completed_before_it_is_sent(cluster):
         cluster.step(100)
         replies += client.take_replies()
     assert replies[-1] == [b"OK", None]
+
+
+def test_changed_password_counts_while_the_next_entry_is_open(cluster):
+    """The change was acknowledged, and the node went on checking logins by the users before it."""
+    leader = cluster.leader
+    await_replies(cluster, sending(leader, encode("ACL", "SETUSER", "ann", "on", ">old")))
+    cluster.timer.is_on, follower = False, cluster.followers[0]
+    cluster.settle()
+    cluster.isolate(follower.me)
+    await_replies(cluster, sending(leader, encode("ACL", "SETUSER", "ann", "resetpass", ">new")))
+    await_replies(cluster, sending(leader, LONG_WRITE))
+    cluster.cut.clear()
+    # The follower gets both entries at once, and pauses only inside the second.
+    cluster.timer.is_over = lambda: follower.node.state.is_entry_open
+    step_until(cluster, lambda: is_busy(follower))
+    (reply,) = await_replies(cluster, sending(follower, encode("AUTH", "ann", "new")))
+    assert is_busy(follower)
+    assert reply == b"OK"
+
+
+def apply_next_entry(cluster, turn_us):
+    state = cluster.leader.node.state
+    applied = state.last_applied
+    step_until(cluster, lambda: state.last_applied > applied, turn_us)
+
+
+def test_client_leaves_while_a_read_before_its_write_is_encoded():
+    """The reply was counted for ever, and after some of them no client got an answer."""
+    cluster = started(limits=NodeLimits(node_output_bytes=10_000))
+    leader = cluster.leader
+    pipeline = encode("SET", "a", 1) + encode("MGET", *range(900)) + encode("SET", "b", 1)
+    for _ in range(4):
+        client = sending(leader, pipeline)
+        step_until(cluster, client.take, 100)
+        apply_next_entry(cluster, 100)
+        client.close()
+        cluster.settle()
+    client = sending(leader, encode("LLEN", "list") + encode("PING") * 3)
+    cluster.step(100)
+    assert not client.unread
+    assert not leader.node.gateway.is_congested(client.id)
+
+
+class Budget:
+    """Ends a slice after a number of pause points."""
+
+    def __init__(self, points):
+        self._points = self._left = points
+
+    def begin(self):
+        self._left = self._points
+
+    def is_over(self):
+        self._left -= 1
+        return self._left < 0
+
+
+def test_large_reply_to_a_write_has_slices_of_its_own():
+    """Beside long reads it got one pause point further in each turn, and held up all requests."""
+    cluster = Cluster(size=1, timer=Budget(10))
+    leader = cluster.run_until_led()
+    for key in ("list", "other"):
+        await_replies(cluster, sending(leader, encode("RPUSH", key, *["x"] * 20_000)))
+    sending(leader, encode("LRANGE", "other", 0, -1) * 30)
+    client = sending(leader, encode("LPOP", "list", 20_000))
+    apply_next_entry(cluster, 1)
+    began = cluster.now
+    assert await_replies(cluster, client, turn_us=1) == [[b"x"] * 20_000]
+    assert cluster.now - began < 15
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_node_works_for_as_long_as_one_entry_takes(cluster, role):
+    """After 10 s every node failed its probe and refused reads, with a ceiling of up to 60 s."""
+    server = cluster.leader if role == "leader" else cluster.followers[0]
+    write_for(cluster, cluster.leader, 12)
+    step_until(cluster, lambda: is_busy(server))
+    began = cluster.now
+    reader = sending(server, encode("GET", "b"))
+    step_until(cluster, lambda: cluster.now > began + 11 * SECOND, 40_000)
+    assert is_busy(server)
+    assert server.node.replica.is_working(cluster.now)
+    assert await_replies(cluster, reader) == [b"1"]
+
+
+def test_large_value_is_read_in_slices(cluster):
+    leader, value = cluster.leader, b"x" * 700_000
+    await_replies(cluster, sending(leader, encode("SET", "k", value)))
+    client = sending(leader, encode("MGET", *["k"] * 10) + encode("MGET", *["k"] * 100))
+    step_until(cluster, lambda: is_busy(leader))
+    values, error = await_replies(cluster, client, 2)
+    assert values == [value] * 10
+    assert f"({65 * 2**20} bytes)" in str(error)
+
+
+def test_no_plain_write_runs_when_its_client_may_send_it_again():
+    """Slow writes waited for each other. Those that ran after 5 s were executed twice."""
+    cluster = Cluster(size=1, timer=Budget(80))
+    leader = cluster.run_until_led()
+    await_replies(cluster, sending(leader, encode("SADD", "set", *range(1_000))))
+    began, turn_us = cluster.now, 80_000
+    clients = [sending(leader, LONG_WRITE) for _ in range(6)]
+    step_until(cluster, lambda: cluster.now >= began + 5 * SECOND, turn_us)
+    *_, patient, impatient = [client for client in clients if not client.take_replies()]
+    assert not is_busy(leader)
+    impatient.finish()
+    assert str(await_replies(cluster, impatient, turn_us=turn_us)[0]).startswith("NOTEXECUTED")
+    assert await_replies(cluster, patient, turn_us=turn_us)[0][-1] == b"OK"
+
+
+def test_slow_follower_that_is_needed_costs_no_election():
+    cluster = started(settings=Settings(max_unapplied_bytes=2_000))
+    slow = with_slow_follower(cluster)
+    leader, term = cluster.leader, cluster.leader.node.raft.current_term
+    for _ in range(6):
+        await_replies(cluster, sending(leader, encode("SET", "k", "x" * 1_000)))
+    cluster.crash(cluster.followers[1])
+    client = sending(leader, encode("SET", "k", 1))
+    cluster.timer.until = cluster.now + 2 * SECOND
+    assert await_replies(cluster, client, turn_us=40_000) == [b"OK"]
+    assert not is_busy(slow)
+    assert {server.node.raft.current_term for server in cluster.up} == {term}

@@ -141,7 +141,8 @@ class Connection:
         addresses: of the client, and the one that it has connected to.
         opened_at: when it connected, in microseconds.
         active_at: when it last sent something.
-        served_at: when a write of it last succeeded while the node was busy with long commands.
+        answered_at: when a write of it was last answered while long commands kept the node busy.
+        served_at: when one last succeeded then.
         command: the name of its last command.
         state: what earlier commands have set for later ones.
         parser: of the client's bytes.
@@ -175,6 +176,7 @@ class Connection:
         "_slots",
         "active_at",
         "addresses",
+        "answered_at",
         "awaited",
         "backlog",
         "clearance",
@@ -211,6 +213,7 @@ class Connection:
         self.id = connection_id
         self.addresses = addresses
         self.opened_at = self.active_at = now
+        self.answered_at = 0
         self.served_at: int | None = None
         self.command = ""
         self.state = ConnectionState()

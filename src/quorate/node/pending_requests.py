@@ -5,7 +5,9 @@ replies; it begins at once or waits in its connection's backlog; the replica rep
 and after `command_timeout_us` without an outcome it is answered with an error.
 
 While long commands keep the node busy, requests just wait. Only a plain write does not wait for
-longer than half as long again: after 5 s of silence redis-py sends it a second time.
+longer than half as long again: after 5 s of silence redis-py sends it a second time. So a slow one
+that has waited a whole timeout for its turn is deferred for another, after which such a client has
+disconnected, and its write is dropped.
 """
 
 from collections import OrderedDict
@@ -97,7 +99,7 @@ class PendingRequests:
         self._is_leaving = False
         self._refusal: bytes | None = None
         self._finishes_begun = False
-        self._busy_at: int | None = None  # when long commands last kept the node busy
+        self._busy_at = -1  # when long commands last kept the node busy
         self._is_busy = False
 
     @property
@@ -218,15 +220,37 @@ class PendingRequests:
         """Begins the slow writes that have waited for their turn."""
         while admitted := self.slow_writes.take_admitted():
             for slot in admitted:
-                self._begin(*self._take_from_backlog(slot.connection, now))
-                self.begin_backlog(slot.connection, now)
+                self._begin_or_defer(slot, now)
+
+    def _begin_or_defer(self, slot: Slot, now: int) -> None:
+        """Begins a slow write, unless its client might send it again before it has the reply."""
+        connection, timeout_us = slot.connection, self._limits.command_timeout_us
+        silence_us = now - max(slot.arrived_at, connection.answered_at)
+        is_late = slot.kind is Write and silence_us >= timeout_us
+        if is_late and connection.final_reply is not None:  # the client has closed its side
+            self._refuse_backlog(connection, arrived_by=now)
+            return
+        if is_late and self._is_busy and silence_us < 2 * timeout_us:
+            self.slow_writes.defer(slot, connection.backlog[0][0].cost_keys)
+            self._extend(slot, now)
+            return
+        is_first = connection.answered_at <= slot.arrived_at
+        if self._is_busy and slot.kind is Write and is_first and not is_late:
+            self._begin(*connection.backlog.popleft())  # its timeout counts from its arrival
+        else:
+            self._begin(*self._take_from_backlog(connection, now))
+        self.begin_backlog(connection, now)
+
+    def _extend(self, slot: Slot, now: int) -> None:
+        """Lets the timeout of a request count from now."""
+        if not self._is_leaving:
+            slot.deadline = now + self._limits.command_timeout_us
+            self._unanswered.move_to_end(slot)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, Slot]:
         """Removes the first request of a backlog. Its timeout counts from now."""
         request, slot = connection.backlog.popleft()
-        if not self._is_leaving:
-            slot.deadline = now + self._limits.command_timeout_us
-            self._unanswered.move_to_end(slot)
+        self._extend(slot, now)
         return request, slot
 
     def _begin_with_write(self, connection: Connection, sizes: list[int], now: int) -> None:
@@ -328,8 +352,9 @@ class PendingRequests:
         del self._unanswered[slot]
         self._reads_with_writes.settled(pending)
         self._memory.pending_bytes -= slot.size
-        if not connection.is_gone:
-            slot.reply = encode_reply(pending.read.reply(answer.result), slot.protocol)
+        reply = encode_reply(pending.read.reply(answer.result), slot.protocol)
+        if not connection.is_gone:  # asked now, since the encoding may pause
+            slot.reply = reply
             connection.settle(slot)
             self._active[connection.id] = connection
 
@@ -350,6 +375,7 @@ class PendingRequests:
             self._memory.pending_bytes -= slot.size
         if self._is_busy:
             for slot in settled:
+                slot.connection.answered_at = self._busy_at
                 if slot.reply and not slot.reply.startswith(b"-"):
                     slot.connection.served_at = self._busy_at
         if self.slow_writes.running:
@@ -431,7 +457,7 @@ class PendingRequests:
     def _due(self, slot: Slot) -> int:
         """Returns when a request times out: later if the node has been busy since it began."""
         timeout_us, busy_at = self._limits.command_timeout_us, self._busy_at
-        if busy_at is None or busy_at < slot.deadline - timeout_us or self._is_leaving:
+        if busy_at < slot.deadline - timeout_us or self._is_leaving:
             return slot.deadline
         return slot.deadline + timeout_us // 2
 
@@ -449,8 +475,8 @@ class PendingRequests:
                 return
             connection = slot.connection
             if (pending is None or self._makes_progress(slot, now)) and not self._is_leaving:
-                slot.deadline = now + timeout_us
-                self._unanswered.move_to_end(slot)
+                self._extend(slot, now)
+                self.slow_writes.end_deferral(slot)
                 continue
             self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
             self._refuse_backlog(connection, arrived_by=now - timeout_us)

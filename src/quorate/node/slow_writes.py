@@ -45,6 +45,7 @@ class SlowWrites:
         self.waiting: dict[Slot, _Lane] = {}
         self._replica = replica
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
+        self._deferred = _Lane()  # admits none
 
     def admit(self, slot: Slot, cost_keys: tuple[int, ...]) -> bool:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
@@ -54,9 +55,19 @@ class SlowWrites:
         if not lane.waiting and lane.has_room(steps):
             self._start(slot, lane, steps)
             return True
-        lane.waiting[slot], self.waiting[slot] = cost_keys, lane
-        slot.connection.is_throttled = True
+        self._queue(slot, lane, cost_keys)
         return False
+
+    def defer(self, slot: Slot, cost_keys: tuple[int, ...]) -> None:
+        """Lets a request that was just admitted wait until `end_deferral`."""
+        self.remove(slot)
+        self._queue(slot, self._deferred, cost_keys)
+
+    def end_deferral(self, slot: Slot) -> None:
+        """Lets a request wait in its lane again, if it is deferred."""
+        cost_keys = self._deferred.waiting.pop(slot, None)
+        if cost_keys is not None:
+            self._queue(slot, self._estimate(cost_keys)[0], cost_keys)
 
     def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
         """Whether these calls together are expected to be quick."""
@@ -98,6 +109,10 @@ class SlowWrites:
         elif slot in self.waiting:
             del self.waiting.pop(slot).waiting[slot]
             slot.connection.is_throttled = False
+
+    def _queue(self, slot: Slot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
+        lane.waiting[slot], self.waiting[slot] = cost_keys, lane
+        slot.connection.is_throttled = True
 
     def _start(self, slot: Slot, lane: _Lane, steps: int) -> None:
         lane.steps += steps
