@@ -18,7 +18,10 @@ STALLED_AFTER_S = 0.1
 REFUSE_AFTER_S = 1.0
 """How long such a client waits for room in the spool. It is well below the timeouts of clients."""
 EXCUSED_S = 10.0
-"""For so long, sending counts as progress of such a client. Others may need its replies' memory."""
+"""For so long, sending counts as progress of such a client. Others may need its replies' memory.
+
+The time begins anew whenever the node is slower than the client, until the spool has overflowed.
+"""
 
 
 class ReadAhead:
@@ -57,7 +60,8 @@ class ReadAhead:
         self._on_overflow = on_overflow
         self._loop = asyncio.get_running_loop()
         self._spool = Spool(space, self._feed)
-        self._stalled_at: float | None = None
+        self._excused_until = 0.0
+        self._has_overflowed = False
         self._stall_timer: asyncio.TimerHandle | None = None
         self._refusal_timer: asyncio.TimerHandle | None = None
         self._unreported_bytes = 0
@@ -70,22 +74,20 @@ class ReadAhead:
         return not self._spool.is_empty
 
     def limit(self, buffer: memoryview) -> memoryview:
-        """Returns the part of the buffer to read into. Other clients may have taken the room."""
-        return buffer if self._is_direct or self._space.has_room else buffer[:SLICE_BYTES]
+        """Returns the part of the buffer to read into. Other clients need room too."""
+        return buffer if self._is_direct else buffer[: max(SLICE_BYTES, self._space.share_bytes)]
 
     def receive(self, data: bytes) -> None:
         """Takes in plain text from the socket."""
-        if self._stalled_at is not None and self._loop.time() < self._stalled_at + EXCUSED_S:
-            self._unreported_bytes += len(data)
-            if self._unreported_bytes >= BLOCK_BYTES:
-                self._unreported_bytes = 0
-                self._clients.progressed(self._connection)
+        if self._is_stalled:
+            self._report_progress(len(data))
         if self._is_direct:
             self._pass_on(data)
         else:
             self._spool.add(data)
             self._clients.set_spooling(self._connection, is_spooling=self.has_input)
-            self._regulate()
+            self._transport.pause_reading()  # or uvloop would read on, and take all the room
+            self._loop.call_soon(self._regulate)
 
     def end_input(self) -> None:
         """Reads the socket no more, because the client has ended its stream."""
@@ -101,7 +103,8 @@ class ReadAhead:
         """Notes that the socket has taken replies."""
         if self._stall_timer is not None:
             self._stall_timer.cancel()
-        self._stall_timer = self._stalled_at = None
+        self._stall_timer = None
+        self._space.filling.discard(self._spool)
         self._regulate()
 
     def pause(self) -> None:
@@ -126,10 +129,24 @@ class ReadAhead:
     def _is_direct(self) -> bool:
         return self._is_node_ready and self._spool.is_empty
 
+    @property
+    def _is_stalled(self) -> bool:
+        return self._spool in self._space.filling
+
     def _stall(self) -> None:
         if not self._clients.is_stranger(self._connection):
-            self._stalled_at = self._loop.time()
+            self._space.filling.add(self._spool)
+            self._excused_until = self._loop.time() + EXCUSED_S
             self._regulate()
+
+    def _report_progress(self, size: int) -> None:
+        now, is_waiting = self._loop.time(), self._is_waiting_to_send()
+        if is_waiting and not self._has_overflowed:
+            self._excused_until = now + EXCUSED_S
+        self._unreported_bytes += size
+        if now < self._excused_until and (is_waiting or self._unreported_bytes >= BLOCK_BYTES):
+            self._unreported_bytes = 0
+            self._clients.progressed(self._connection)
 
     def _feed(self) -> None:
         """Gives the node the next part of the spool, and lets other work come before the rest."""
@@ -150,13 +167,12 @@ class ReadAhead:
     def _regulate(self) -> None:
         if self._is_closed or self._has_input_ended:
             return
-        is_stalled = self._stalled_at is not None
-        if self._is_direct or (is_stalled and self._space.has_room):
+        if self._is_direct or (self._is_stalled and self._space.has_room):
             self._cancel_refusal()
             self._transport.resume_reading()
             return
         self._transport.pause_reading()
-        if not is_stalled:
+        if not self._is_stalled:
             self._cancel_refusal()
             return
         self._space.wait_for_room(self._regulate)
@@ -171,11 +187,14 @@ class ReadAhead:
     def _refuse(self, unread_before: int) -> None:
         if self._transport.is_closing():
             return
-        is_sending = has_unread_input(self._transport.get_extra_info("socket"))
-        if is_sending and self._unread_bytes() == unread_before:
+        if self._is_waiting_to_send() and self._unread_bytes() == unread_before:
+            self._has_overflowed = True
             self._on_overflow()
         else:  # it needs no room, or it reads, but slowly
             self._schedule_refusal()
+
+    def _is_waiting_to_send(self) -> bool:
+        return has_unread_input(self._transport.get_extra_info("socket"))
 
     def _unread_bytes(self) -> int:
         return unacknowledged_bytes(self._transport.get_extra_info("socket"))

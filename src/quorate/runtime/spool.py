@@ -96,6 +96,7 @@ class SpoolSpace:
 
     Attributes:
         memory_bytes: of input that is in memory.
+        filling: the spools of the clients that do not read.
         unflushed: the spools with input that fills no block.
     """
 
@@ -103,6 +104,7 @@ class SpoolSpace:
         self, directory: str, limits: NodeLimits, on_failure: Callable[[StorageError], None]
     ) -> None:
         self.memory_bytes = 0
+        self.filling: set[Spool] = set()
         self.unflushed: set[Spool] = set()
         self._waiting: set[Callable[[], None]] = set()
         self._max_memory_bytes = limits.node_output_bytes // 4
@@ -117,6 +119,11 @@ class SpoolSpace:
     def has_room(self) -> bool:
         """Whether more input may be added."""
         return self.memory_bytes < self._max_memory_bytes
+
+    @property
+    def share_bytes(self) -> int:
+        """How much one client may add at a time."""
+        return self._max_memory_bytes // 2 // max(1, len(self.filling))
 
     def wait_for_room(self, wake: Callable[[], None]) -> None:
         """Has `wake` called once, when there may be room again."""
