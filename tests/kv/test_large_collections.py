@@ -217,6 +217,23 @@ def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
         run(call, [*line.encode().split(), *keys])
 
 
+@pytest.mark.parametrize(
+    "line", ["ZUNIONSTORE d 2 z s", "ZUNION 2 z s", "ZINTER 2 z s", "ZDIFF 2 z none", "SDIFF s t"]
+)
+def test_a_refused_combination_frees_what_it_has_gathered_in_parts(line):
+    """The error dropped millions of members at once, and the node stood still meanwhile."""
+    call, held = filled(MANY), []
+    call.steps = call.max_steps - steps_of(line, MANY) + 1 + (0 if line[0] == "Z" else MANY)
+
+    def refuse():
+        words = words_of(line, MANY)
+        with pytest.raises(TooMuchWorkError):
+            COMMANDS[words[0]].execute(call, words)
+
+    peak_of(lambda: run_in_slices(refuse, lambda: held.append(tracemalloc.get_traced_memory()[0])))
+    assert held[-1] < max(held) / 2
+
+
 def test_more_sets_than_stay_unpacked_give_the_same_result():
     call = empty()
     run(call, words_of("SADD s *", 3))

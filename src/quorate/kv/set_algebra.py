@@ -81,16 +81,18 @@ def _union(call: Call, sets: Inputs) -> list[bytes]:
     call.spend_from_level_7(_SEEN_STEPS * count)
     seen = Set()
     members: list[bytes] = []
-    for number in range(len(sets.keys)):
-        if number:
-            pause_point()
-        value, before = sets.at(number), len(members)
-        names = value.names()
-        for part in string_parts(names):
-            members += [member for member in part if seen.set(member, value=True) is None]
-        release(names)
-        sets.count_taken(value, len(members) - before)
-    seen.release()
+    try:
+        for number in range(len(sets.keys)):
+            if number:
+                pause_point()
+            value, before = sets.at(number), len(members)
+            names = value.names()
+            for part in string_parts(names):
+                members += [member for member in part if seen.set(member, value=True) is None]
+            release(names)
+            sets.count_taken(value, len(members) - before)
+    finally:
+        seen.release()  # an error would drop it without a pause
     return members
 
 
@@ -101,6 +103,15 @@ def _difference(call: Call, sets: Inputs) -> list[bytes]:
     members = _members(call, first)
     left = first.copy()
     assert isinstance(left, Set)
+    try:
+        _subtract(call, left, sets)
+        return _those_in(left, members)
+    finally:
+        left.release()  # an error would drop both without a pause
+        release(members)
+
+
+def _subtract(call: Call, left: Set, sets: Inputs) -> None:
     for number in range(1, len(sets.keys)):  # each costs as much as the smaller side
         other = sets.at(number)
         if len(other) < len(left):
@@ -112,9 +123,6 @@ def _difference(call: Call, sets: Inputs) -> list[bytes]:
             for member in part:
                 left.pop(member)
         release(doomed)
-    members = _those_in(left, members)
-    left.release()
-    return members
 
 
 def _reply(call: Call, members: list[bytes]) -> Reply:

@@ -5,7 +5,7 @@ sorted, and steps are counted for whole inputs.
 """
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from quorate.kv.doubles import parse_double
@@ -75,6 +75,8 @@ class _Operation:
             raise syntax_error()
         call.spend(len(words) * KEY_STEPS)
         self._call = call
+        self._destination = destination
+        self._result: _Scores = Keyed()
         self._inputs = Inputs(call, words[1 : count + 1], destination, may_be_sorted=True)
         self._weights = [1.0] * count
         self._aggregate, self._limit, self._has_scores = _SUM, 0, False
@@ -115,8 +117,9 @@ class _Operation:
             return _number(total + score)
         return score if (score < total if self._aggregate == _MIN else score > total) else total
 
-    def _add(self, result: _Scores, number: int) -> None:
+    def _add(self, number: int) -> None:
         """Combines the result with the weighted scores of an input."""
+        result = self._result
         value, weight, before = self._inputs.at(number), self._weights[number], len(result)
         self._pay_for_reading(value)
         for piece in value.pieces():
@@ -127,18 +130,19 @@ class _Operation:
                     result.set(member, self._combine(total, score))
         self._inputs.count_taken(value, len(result) - before)
 
-    def union(self) -> _Scores:
-        result: _Scores = Keyed()
-        for number in self._inputs.smallest_first():  # as Redis adds; it decides the rounding
-            self._add(result, number)
-        return result
+    def _replace_result(self, result: _Scores) -> None:
+        self._result.release()
+        self._result = result
 
-    def intersection(self) -> _Scores:
+    def unite(self) -> None:
+        for number in self._inputs.smallest_first():  # as Redis adds; it decides the rounding
+            self._add(number)
+
+    def intersect(self) -> None:
         numbers = self._inputs.smallest_first()
-        result: _Scores = Keyed()
-        self._add(result, numbers[0])
+        self._add(numbers[0])
         for number in numbers[1:]:
-            value, weight = self._inputs.at(number), self._weights[number]
+            result, value, weight = self._result, self._inputs.at(number), self._weights[number]
             self._pay_for_looking_up(result)
             common: _Scores = Keyed()
             for piece in result.pieces():
@@ -149,15 +153,12 @@ class _Operation:
                 }
                 for member, score in weighted.items():
                     common.set(member, self._combine(piece[member], score))
-            result.release()
-            result = common
-        return result
+            self._replace_result(common)
 
-    def difference(self) -> _Scores:
-        result: _Scores = Keyed()
-        self._add(result, 0)
+    def subtract(self) -> None:
+        self._add(0)
         for number in range(1, len(self._inputs.keys)):
-            value = self._inputs.at(number)
+            result, value = self._result, self._inputs.at(number)
             if len(value) < len(result):
                 self._pay_for_reading(value)
                 for piece in value.pieces():
@@ -170,16 +171,24 @@ class _Operation:
                 for member, score in piece.items():
                     if value.get(member) is None:
                         left.set(member, score)
-            result.release()
-            result = left
-        return result
+            self._replace_result(left)
+
+    def answer(self, combine: Callable[[], None]) -> Reply:
+        """Combines the inputs, and returns or stores the result."""
+        try:
+            combine()
+            key = self._destination
+            return self._reply(self._result) if key is None else self._store(key, self._result)
+        finally:
+            self._result.release()  # an error would drop it without a pause
 
     def count_common(self) -> int:
         if not self._limit:
-            result = self.intersection()
-            count = len(result)
-            result.release()
-            return count
+            try:
+                self.intersect()
+                return len(self._result)
+            finally:
+                self._result.release()
         inputs, count = self._inputs, 0
         numbers = inputs.smallest_first()
         first, others = inputs.at(numbers[0]), numbers[1:]
@@ -195,17 +204,15 @@ class _Operation:
                 break
         return count
 
-    def reply(self, result: _Scores) -> Reply:
+    def _reply(self, result: _Scores) -> Reply:
         steps = SCORED_STEPS if self._has_scores else MEMBER_STEPS
         self._call.spend(len(result) * (_SORT_STEPS + steps))
         self._call.check_reply(result.content_bytes)
         members = members_of(self._entries(result))
         # A score of the result may be -0, unlike that of an entry.
-        reply = pairs_of(members, result.get) if self._has_scores else members
-        result.release()
-        return reply
+        return pairs_of(members, result.get) if self._has_scores else members
 
-    def store(self, destination: bytes, result: _Scores) -> int:
+    def _store(self, destination: bytes, result: _Scores) -> int:
         self._call.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
         size = SortedSet().size_for(len(result), result.content_bytes)
         check_replacement(self._call, destination, size)  # before the entries take their memory
@@ -256,7 +263,7 @@ def zintercard(call: Call, *words: bytes) -> Reply:
 )
 def zinter(call: Call, *words: bytes) -> Reply:
     operation = _Operation(call, "zinter", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
-    return operation.reply(operation.intersection())
+    return operation.answer(operation.intersect)
 
 
 @command(
@@ -269,7 +276,7 @@ def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
     operation = _Operation(
         call, "zinterstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
-    return operation.store(destination, operation.intersection())
+    return operation.answer(operation.intersect)
 
 
 @command(
@@ -280,7 +287,7 @@ def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
 )
 def zunion(call: Call, *words: bytes) -> Reply:
     operation = _Operation(call, "zunion", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
-    return operation.reply(operation.union())
+    return operation.answer(operation.unite)
 
 
 @command(
@@ -293,7 +300,7 @@ def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
     operation = _Operation(
         call, "zunionstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
-    return operation.store(destination, operation.union())
+    return operation.answer(operation.unite)
 
 
 @command(
@@ -304,7 +311,7 @@ def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
 )
 def zdiff(call: Call, *words: bytes) -> Reply:
     operation = _Operation(call, "zdiff", words, b"WITHSCORES")
-    return operation.reply(operation.difference())
+    return operation.answer(operation.subtract)
 
 
 @command(
@@ -315,4 +322,4 @@ def zdiff(call: Call, *words: bytes) -> Reply:
 )
 def zdiffstore(call: Call, destination: bytes, *words: bytes) -> Reply:
     operation = _Operation(call, "zdiffstore", words, destination=destination)
-    return operation.store(destination, operation.difference())
+    return operation.answer(operation.subtract)
