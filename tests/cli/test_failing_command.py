@@ -1,16 +1,24 @@
 """`verify`, `export`, `restore` and `recover --skip` on a directory in which commands fail."""
 
 import json
+import os
 import subprocess
+from functools import partial
 
 import pytest
 from tests.archive.stopped_nodes import ORDERED, command, log_of, store_log, transaction, writes
 from tests.cli.running import error_of
-from tests.faults.failing_command import PROGRAM
+from tests.faults.failing_command import PROGRAM, fail
 from tests.integration.eventually import HANG_S
 
+from quorate.archive.node_data import NodeData
+from quorate.archive.skipping import is_made
+from quorate.cli.errors import CommandFailure
 from quorate.cli.failed_command import describe_failure
+from quorate.cli.recover_skip import recover_without
+from quorate.kv.catalogue import COMMANDS
 from quorate.kv.requests import SetMaxMemory, encode_request
+from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import Place
 from quorate.runtime.disk import DirectoryDisk
 
@@ -75,6 +83,7 @@ def test_commands_that_raise_hang_or_are_killed_are_found_and_skipped(tmp_path):
         "it did not end within 5 s",
     ]
     assert b"secret" not in found.stdout + found.stderr
+    assert b"digest" not in found.stdout, "there may be no memory left for it"
     assert files_in(data) == before
     advised = error_of(found).split("`")[1].split()[1:]
     for _ in range(2):
@@ -100,8 +109,37 @@ def test_only_the_commands_that_fail_can_be_skipped(tmp_path):
     }.items():
         skips = [f"--skip={place}" for place in places.split()]
         assert refusal in error_of(planted(*recover, *skips, "--force-new-cluster", *NEW_CLUSTER))
-    assert planted(*recover, "--skip=5:3", "--skip=5:2").stdout.endswith(b"Nothing was changed.\n")
+    checked = planted(*recover, "--skip=5:3", "--skip=5:2").stdout
+    assert b"may have been acknowledged" in checked
+    assert checked.endswith(b"Nothing was changed.\n")
     assert files_in(data) == before
+
+
+@pytest.mark.processes
+@pytest.mark.long
+def test_a_lack_of_memory_asks_for_more(tmp_path):
+    data = directory_with(tmp_path, "SETRANGE k 0 memory")
+    assert "Try it with more memory first" in error_of(planted("export", "--from", data))
+
+
+@pytest.mark.processes
+def test_a_failure_after_the_check_shows_no_value_and_can_be_repeated(tmp_path, monkeypatch):
+    data = directory_with(tmp_path, "SETRANGE k 0 x", "SETRANGE k 0 secret")
+    checker = os.getpid()
+
+    def fail_also_here(call, key, offset, value):
+        return fail(call, key, offset, value) if value == b"x" or os.getpid() == checker else 0
+
+    member = Member(NodeId(1), "127.0.0.1:2", "127.0.0.1:1", "data")
+    recover = partial(recover_without, cluster_id="new", member=member, timeout_s=HANG_S)
+    monkeypatch.setattr(COMMANDS[b"SETRANGE"], "run", fail_also_here)
+    with DirectoryDisk(data) as disk:
+        with pytest.raises(CommandFailure, match=r"5:2 .* is not complete") as raised:
+            recover(disk, [Place(5, 1)])
+        assert "secret" not in str(raised.value)
+        checker = None
+        recover(disk, [Place(5, 1)])
+        assert is_made(NodeData(disk), "new")
 
 
 @pytest.mark.processes

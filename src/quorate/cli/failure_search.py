@@ -36,11 +36,18 @@ def find_failures(
     *,
     timeout_s: float,
     expected: Collection[Place] = (),
-) -> tuple[list[Place], ResultT]:
-    """Prints each command that fails; returns their places, and describes the resulting state."""
+) -> tuple[list[Place], ResultT | None]:
+    """Prints each command that fails; returns their places, and describes the state if none does.
+
+    After a command that has failed for memory, there may be none left to describe the state.
+    """
     places: list[Place] = []
+
+    def describe_if_whole(replay: Replay) -> ResultT | None:
+        return None if places else describe(replay)
+
     while True:
-        result = try_replay(data, moment, places, describe, timeout_s=timeout_s)
+        result = try_replay(data, moment, places, describe_if_whole, timeout_s=timeout_s)
         if not isinstance(result, FailedCommand):
             return places, result
         places.append(result.place)

@@ -43,6 +43,8 @@ With --force-new-cluster, --cluster-id, --client and --peer, this node becomes t
 new cluster, with every write in its log but the commands above. The old files are kept.
 Before that, stop all nodes, run this command on each, and choose the one with the greatest term in
 its last entry; among equal terms, the greatest index. Another one may lack acknowledged writes.
+Skip no command before the one that the nodes fail in: it may have been acknowledged, and only lack
+memory or time here.
 {PAGE} has all steps.
 
 Nothing was changed."""

@@ -14,14 +14,15 @@ from quorate.archive.moments import LATEST
 from quorate.archive.node_data import NodeData
 from quorate.archive.skipping import is_made, make_cluster_without
 from quorate.cli.errors import CommandFailure
-from quorate.cli.failed_command import PAGE, recover_command
+from quorate.cli.failed_command import PAGE, describe_failure, recover_command
 from quorate.cli.failure_search import find_failures
 from quorate.raft.configuration import Member
-from quorate.replica.failures import Place
+from quorate.replica.failures import ApplyError, Place
 from quorate.runtime.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError
 
 _UNFINISHED_COPY = "old.partial"
+_INCOMPLETE = "The new cluster is not complete: start no node, and repeat this with more memory"
 _COPIED_AT_A_TIME_BYTES = 4 * 1024 * 1024
 
 
@@ -86,7 +87,13 @@ def recover_without(
     check_skips(data, places, timeout_s=timeout_s)
     del data  # the log is read again
     click.echo(f"the old files are kept in {_keep_files(disk)}")
-    make_cluster_without(disk, places, cluster_id=cluster_id, member=member)
+    try:
+        make_cluster_without(disk, places, cluster_id=cluster_id, member=member)
+    except ApplyError as error:
+        cause = describe_failure(error.place, error.command, error.cause)
+        raise CommandFailure(f"{cause}. {_INCOMPLETE}") from error
+    except MemoryError as error:
+        raise CommandFailure(f"there is not enough memory. {_INCOMPLETE}") from error
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:

@@ -92,8 +92,9 @@ def open_source(source: str) -> Iterator[Source]:
         else:
             yield _open_archive(source)
     except ApplyError as error:
+        first = "Try it with more memory first. " if isinstance(error.original, MemoryError) else ""
         raise CommandFailure(
-            f"{describe_failure(error.place, error.command, error.cause)}. `--at "
+            f"{describe_failure(error.place, error.command, error.cause)}. {first}`--at "
             f"{error.place.entry - 1}` gives the data before its entry; to keep later writes too, "
             f"follow {PAGE}"
         ) from error

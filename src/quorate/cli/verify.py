@@ -67,7 +67,8 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
             with showing_progress(opened):
                 findings = verify_archive(opened, since=since)
             lines, problem = list(_report(opened, findings)), _problem(opened, findings)
-    click.echo("\n".join(lines))
+    for line in lines:
+        click.echo(line)
     if problem:
         raise CommandFailure(problem)
     click.echo("nothing is damaged or missing")
@@ -87,8 +88,8 @@ def _verify_directory(data: NodeData, moment: Moment, timeout_s: float) -> tuple
         f"data directory of node {data.identity.node} of cluster {data.cluster_id}: {snapshot}, "
         f"and a log up to index {data.last_index}"
     )
-    failing, lines = find_failures(data, moment, describe, timeout_s=timeout_s)
-    lines += [f"damage: {text}" for text in data.damage]
+    failing, state = find_failures(data, moment, describe, timeout_s=timeout_s)
+    lines = [*(state or ()), *(f"damage: {text}" for text in data.damage)]
     if not failing:
         return lines, "a file is damaged; other files hold the same data" if data.damage else ""
     return lines, (

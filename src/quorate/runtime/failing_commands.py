@@ -90,7 +90,9 @@ def _why_it_ended(status: int, place: Place, timeout_s: float) -> FailedCommand 
     else:
         cause = f"the process ended with status {status}"
     if place == _NO_PLACE:
-        return ArchiveError(f"the replay has failed outside of any command: {cause}")
+        return ArchiveError(
+            f"the replay has failed outside of any command: {cause}. Try it with more memory"
+        )
     return FailedCommand(place, cause)
 
 
