@@ -2,6 +2,7 @@
 
 import random
 import tracemalloc
+from functools import partial
 
 import pytest
 from tests.kv.comparison import Comparison, flat
@@ -133,6 +134,27 @@ def test_temporary_memory_is_bounded_by_the_operands(level):
     assert server.read("BITCOUNT", "year") == 4
     for words in (("INCR", "day:1"), ("INCRBYFLOAT", "day:1", 1), ("LCS", "day:1", "none")):
         assert peak_bytes(server, *words) < MIB // 4, words[0]
+
+
+@pytest.mark.parametrize(("store", "error"), [((), "reply exceeds"), (("STORE", "new"), "memory")])
+def test_results_of_many_patterns_are_bounded_before_they_are_made(store, error):
+    """4.5 million short results took 300 MB under a limit of 20."""
+    server = Server()
+    server.apply(SetMaxMemory("", 20 * MIB))
+    server.write("RPUSH", "list", *range(1_000))
+    words = ("SORT", "list", *["GET", "#"] * 1_200, *store)
+    assert peak_bytes(server, *words) < MIB
+    assert error in server.write(*words).text
+
+
+def test_copy_of_a_whole_string_for_undo_pauses():
+    pauses = []
+    for count in (2, 3):  # with the third, the overwritten parts outgrow the string
+        server = Server()
+        server.write("SETRANGE", "k", 5 * MIB, "x")
+        calls = [("SETRANGE", "k", 0, bytes(2 * MIB))] * count
+        pauses.append(run_in_slices(partial(server.transact, *calls))[1])
+    assert pauses[1] >= pauses[0] + 4  # one for the command, three for the parts of the copy
 
 
 def test_a_bit_in_a_long_string_costs_little():

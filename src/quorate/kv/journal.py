@@ -49,7 +49,7 @@ class _OldBytes:
         if self.size <= self._length:
             self._parts.append((start, self._string[start:stop]))
             return
-        whole = self._string[: self._length]
+        whole = Growing.copy_of(memoryview(self._string)[: self._length], 0)
         self._write_back(whole)
         self._parts.append((0, whole))
         self.size, self._is_whole = self._length, True

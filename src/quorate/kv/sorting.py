@@ -56,6 +56,7 @@ _FURTHER_UNPACK_STEPS: Final = 10
 _PATTERN_STEPS: Final = 20
 
 _PART_MEMBERS: Final = 256
+_PLACE_BYTES: Final = 16
 _SHARED_BYTES: Final = 32
 _COPIED_PER_PAUSE: Final = 256 * 1024
 
@@ -86,6 +87,8 @@ def _sort(call: Call, key: bytes, options: SortOptions) -> Reply:
     members, patterns = _select(call, key, options), options.gets or [b"#"]
     call.spend(REPLY_STEPS * len(members) * len(patterns))
     call.spend_from_level_7((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
+    if call.counts_all_work:
+        _check_places(call, len(members) * (len(patterns) - 1), options.destination)
     results, size = _results(call, members, patterns)
     release(members)
     if options.destination is None:
@@ -97,6 +100,14 @@ def _sort(call: Call, key: bytes, options: SortOptions) -> Reply:
     elif call.database.get(options.destination) is not None:
         call.database.delete(options.destination)
     return len(results)
+
+
+def _check_places(call: Call, count: int, destination: bytes | None) -> None:
+    """Refuses too many results beyond one for each member, before they take up memory."""
+    if destination is None:
+        call.check_reply(_PLACE_BYTES * count)
+    else:
+        check_replacement(call, destination, List.member_bytes * count)
 
 
 def _results(

@@ -28,7 +28,7 @@ class Growing(bytearray):
         self.walks = walks
 
     @classmethod
-    def copy_of(cls, content: bytes | bytearray, walks: int) -> "Growing":
+    def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
         """Returns one with this content. It pauses by itself, for this work is not counted."""
         copy = cls(walks)
         if len(content) <= _UNNOTICED_BYTES:
