@@ -103,6 +103,7 @@ def test_only_the_commands_that_fail_can_be_skipped(tmp_path):
         "5:1 5:2 5:3": "command 5:1 applies here without an error",
         "5:2": f"more commands fail than --skip names: run `quorate recover --data-dir {data} "
         "--id 1 --skip 5:2 --skip 5:3`",
+        "5:3": "command 5:2 fails here too, before those that --skip names. If the nodes have got",
         "5:4": "there is no command 5:4",
         "6:1": "ends with index 5, before command 6:1, so it may lack acknowledged writes",
         "5": "is not INDEX:POSITION",

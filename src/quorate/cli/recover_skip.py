@@ -68,6 +68,12 @@ def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) 
         raise CommandFailure(
             f"command {sound[0]} applies here without an error, and is not skipped: {advice}"
         )
+    if failing[0] < min(places):
+        raise CommandFailure(
+            f"command {failing[0]} fails here too, before those that --skip names. If the nodes "
+            "have got past it, it may have been acknowledged: repeat this with more memory or a "
+            f"longer --timeout. Otherwise {advice}"
+        )
     if set(failing).difference(places):
         raise CommandFailure(f"more commands fail than --skip names: {advice}")
 
