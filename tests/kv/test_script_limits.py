@@ -1,5 +1,6 @@
 """The limits of scripts on work and memory, and their pauses."""
 
+import hashlib
 import json
 
 import msgspec
@@ -46,6 +47,19 @@ def test_script_at_the_ceiling_is_undone(ending):
     reply = server.write("EVAL", f"redis.call('INCR', 'n') pcall(function() {ending} end)", 0)
     assert reply.text.startswith(f"the script was undone: {TOO_MUCH_WORK} (max-work-ms 10)")
     assert server.read("GET", "n") is None
+
+
+def test_script_that_lacks_a_fraction_of_a_unit_is_beyond_the_ceiling():
+    def is_ended(size):
+        host = EchoHost()
+        host.max_steps = 200
+        try:
+            run(f"redis.sha1hex('{'x' * size}')", host=host)
+        except LimitError:
+            assert host.steps > host.max_steps
+        return host.steps > host.max_steps
+
+    assert any(map(is_ended, range(1000)))
 
 
 def test_script_gets_what_its_transaction_has_left():
@@ -156,12 +170,14 @@ def test_pattern_has_many_repetitions():
     ("expression", "expected"),
     [
         ("('abc'):rep(200001)", b"abc" * 200_001),
-        ("(('aB'):rep(200000) .. 'c'):reverse():upper()", b"C" + b"BA" * 200_000),
+        ("(('aBd'):rep(400000) .. 'c'):reverse():upper()", b"C" + b"DBA" * 400_000),
         ("cjson.encode(('a'):rep(300000) .. '/')", b'"' + b"a" * 300_000 + b'\\/"'),
         ("cjson.encode(('a'):rep(2^19))", b'"' + b"a" * 2**19 + b'"'),
+        ("redis.sha1hex(('a'):rep(3e6))", hashlib.sha1(b"a" * 3_000_000).hexdigest().encode()),
+        ("table.concat({'', ('a'):rep(1e5), '', 'b', ''}, '-')", b"-" + b"a" * 10**5 + b"--b-"),
         ("table.concat(ARGV, ',', 2)", b",".join(b"%d" % n for n in range(1, 20_000))),
     ],
-    ids=["rep", "reverse", "escape", "encode", "concat"],
+    ids=["rep", "reverse", "escape", "encode", "sha1", "concat few", "concat"],
 )
 def test_long_calls_in_parts_give_the_whole_result(expression, expected):
     words = [b"%d" % number for number in range(20_000 if "ARGV" in expression else 0)]
@@ -223,6 +239,30 @@ def test_memory_that_a_script_holds_is_limited(name):
 def test_garbage_does_not_count(body):
     script = f"{BIG} local t = {{}} for i = 1, 100 do {body} end return n"
     assert run(script, host=host_with(2 * MIB)) == 100
+
+
+def test_long_list_is_joined_with_little_garbage():
+    sandbox, heaps = Sandbox(LEVEL_7), []
+
+    class Host(EchoHost):
+        def call(self, _):
+            heaps.append(sandbox._runtime._lua.eval("gcinfo()") * 1024)  # noqa: SLF001
+
+    host = Host()
+    host.max_steps = 20_000_000
+    script = "redis.call('x') local s = table.concat(ARGV, ',') redis.call('x') return s"
+    words = [b"%d" % number * 500 for number in range(2000)]
+    joined = run(script, *words, host=host, sandbox=sandbox)
+    assert joined == b",".join(words)
+    assert heaps[1] - heaps[0] < 2.5 * len(joined)
+
+
+@pytest.mark.long
+def test_object_counts_once_among_very_many():
+    script = """local t, u = {}, {}
+        for i = 1, 200000 do t[i] = {} u[i] = t[i] end
+        return #('x'):rep(100):rep(3e4)"""
+    assert run(script, host=host_with(42 * MIB)) == 3_000_000
 
 
 def test_collection_changes_nothing_that_a_script_holds():
@@ -290,6 +330,17 @@ def test_script_that_outgrows_maxmemory_is_undone(call):
 )
 def test_long_script_pauses(script):
     assert run_in_slices(lambda: Server().write("EVAL", f"local _ = 1; {script}", 0))[1] > 5
+
+
+@pytest.mark.parametrize("count", [30, 100])
+def test_few_long_strings_are_passed_with_pauses(count):
+    def pauses(script, *words, **replies):
+        return run_in_slices(lambda: run(script, *words, host=host_with(**replies)))[1]
+
+    words = [b"%03d" % number * 20_000 for number in range(count)]
+    assert pauses("return 1", *words) >= 2 * count
+    assert pauses("redis.call('list')", list=words) >= 2 * count
+    assert pauses("redis.call('pairs')", pairs=[[word, 1] for word in words]) >= 2 * count
 
 
 def test_script_of_level_6_pauses_at_its_commands():

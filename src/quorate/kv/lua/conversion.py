@@ -23,6 +23,7 @@ ITEM_UNITS: Final = 50
 _TABLE_UNITS: Final = 250
 _DOUBLE_UNITS: Final = 300
 _MAX_LINE_BYTES: Final = 8000
+_QUICK_BYTES: Final = 4096
 ITEM_BYTES: Final = 100
 _TABLE_BYTES: Final = 200
 _LONG: Final = 2**63
@@ -54,7 +55,7 @@ def error_text(text: bytes) -> bytes:
 def items_of(table: Any) -> Iterator[Any]:  # noqa: ANN401  # a value of Lua
     """Yields the items of a long list of Lua, with pause points."""
     for number, item in enumerate(table.values()):
-        if number % PART_ITEMS == 0:
+        if number % PART_ITEMS == 0 or (type(item) is bytes and len(item) > _QUICK_BYTES):
             pause_point()
         yield item
 
@@ -107,17 +108,33 @@ def lua_bytes(reply: Reply) -> int:
     return size
 
 
-def new_table(table_from: Callable[[Any], Any], most_at_once: int, content: _Content) -> object:
-    """Returns a table of Lua. A large one is filled with pause points: strings may be slow."""
-    if len(content) <= most_at_once:
-        return table_from(content)
-    table = table_from(())
-    entries = content.items() if isinstance(content, dict) else enumerate(content, 1)
-    for number, (key, value) in enumerate(entries):
-        if number % most_at_once == 0:
-            pause_point()
-        table[key] = value
-    return table
+class Tables:
+    """Makes tables of Lua."""
+
+    def __init__(self, table_from: Callable[[Any], Any], units_at_once: int) -> None:
+        self.units_at_once = units_at_once
+        self._table_from = table_from
+
+    def make(self, content: _Content, units: int) -> object:
+        """Takes a bound for the price of the content. A single string may be slow to make."""
+        if units <= self.units_at_once:
+            return self._table_from(content)
+        table = self._table_from(())
+        entries = content.items() if isinstance(content, dict) else enumerate(content, 1)
+        for number, (key, value) in enumerate(entries):
+            if number % PART_ITEMS == 0 or _is_long(key) or _is_long(value):
+                pause_point()
+            table[key] = value
+        return table
+
+
+def _pairs(items: Sequence[object]) -> Iterator[tuple[object, object]]:
+    for part in in_parts(items):
+        yield from zip(part[::2], part[1::2], strict=False)
+
+
+def _is_long(value: object) -> bool:
+    return type(value) is bytes and len(value) >= HASHED_BYTES
 
 
 class Converter:
@@ -127,11 +144,9 @@ class Converter:
         units: the price. Once it exceeds the budget, the value is not completed.
     """
 
-    def __init__(
-        self, new_table: Callable[[Any], object], strings: SimilarStrings, budget: float, resp: int
-    ) -> None:
+    def __init__(self, tables: Tables, strings: SimilarStrings, budget: float, resp: int) -> None:
         self.units = 0
-        self._new_table = new_table
+        self._tables = tables
         self._strings = strings
         self._budget = budget
         self._is_resp3 = resp == 3
@@ -140,6 +155,8 @@ class Converter:
         self.units += ITEM_UNITS
         if isinstance(reply, bytes):
             self.units += len(reply) // BYTES_PER_UNIT + self._strings.add(reply)
+            if len(reply) > _QUICK_BYTES:
+                pause_point()
             return reply
         if type(reply) is list:  # much quicker than by `_content`
             return self._table(self._items(reply))
@@ -173,11 +190,11 @@ class Converter:
         if not self._is_resp3:
             return items
         if shape is Shape.SET:
-            return {b"set": self._table(dict.fromkeys(items, True))}
-        pairs = zip(items[::2], items[1::2], strict=False)
+            members: dict[Any, object] = {item: True for part in in_parts(items) for item in part}
+            return {b"set": self._table(members)}
         if shape is Shape.MAP:
-            return {b"map": self._table(dict(pairs))}
-        return [self._table(pair) for part in in_parts([*pairs]) for pair in part]
+            return {b"map": self._table(dict(_pairs(items)))}
+        return [self._table(pair) for pair in _pairs(items)]
 
     def _items(self, replies: Sequence[Reply]) -> list[object]:
         if len(replies) > PART_ITEMS:
@@ -195,4 +212,4 @@ class Converter:
 
     def _table(self, content: _Content) -> object:
         self.units += _TABLE_UNITS
-        return self._new_table(content) if self.units <= self._budget else False
+        return self._tables.make(content, self.units) if self.units <= self._budget else False

@@ -20,7 +20,7 @@ class Rules(NamedTuple):
         max_compile_steps: of one text.
         max_words: of one `redis.call`.
         max_repetitions: in a pattern.
-        most_at_once: items that are put into a table without a pause. It decides their layout.
+        units_at_once: tables of a dearer reply are filled with pauses, which decides their layout.
         counts_memory: whether memory has a limit of its own.
     """
 
@@ -31,7 +31,7 @@ class Rules(NamedTuple):
     max_compile_steps: int
     max_words: int
     max_repetitions: int
-    most_at_once: int
+    units_at_once: int
     counts_memory: bool
 
 
@@ -43,7 +43,7 @@ LEVEL_6: Final = Rules(
     max_compile_steps=140_000,
     max_words=7_990,
     max_repetitions=200,
-    most_at_once=2**31,
+    units_at_once=2**31,
     counts_memory=False,
 )
 LEVEL_7: Final = Rules(
@@ -54,7 +54,7 @@ LEVEL_7: Final = Rules(
     max_compile_steps=1_500_000,
     max_words=1_000_000,
     max_repetitions=5_000,
-    most_at_once=128,
+    units_at_once=20_000,
     counts_memory=True,
 )
 

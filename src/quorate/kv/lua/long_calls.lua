@@ -3,21 +3,39 @@
 local sandbox = ...
 local python, pause = sandbox.python, sandbox.python.pause
 local concat, match, rep, sub = table.concat, string.match, string.rep, string.sub
-local select, floor, min = select, math.floor, math.min
+local select, floor, reverse = select, math.floor, string.reverse
 
-local PART_BYTES, PART_ITEMS = 262144, 16384
+local PART_BYTES, BUFFER_BYTES, PART_ITEMS, FEW_ITEMS = 262144, 8192, 16384, 64
 local MAX_STACKED_WORDS = 7990 -- lupa needs the rest of the 8,000 slots that a C function has
 local MAX_SAMPLED_BYTES = sandbox.MAX_SAMPLED_BYTES
 
-function table.concat(list, separator, first, last)
-  first, last = first or 1, last or #list
-  if last - first < PART_ITEMS then return concat(list, separator, first, last) end
-  local parts = {}
-  for at = first, last, PART_ITEMS do
-    parts[#parts + 1] = concat(list, separator, at, min(at + PART_ITEMS - 1, last))
-    pause()
+-- Beyond its buffer, C joins strings in pairs, and leaves many copies of each byte as garbage.
+local function join(list, separator, first, last)
+  local parts, from, size = {}, first, 0
+  for at = first, last do
+    local bytes = #list[at] + #separator
+    if size + bytes > BUFFER_BYTES and at > from then
+      parts[#parts + 1] = concat(list, separator, from, at - 1)
+      parts[#parts + 1], from, size = separator, at, 0
+      pause()
+    elseif at % PART_ITEMS == 0 then
+      pause()
+    end
+    size = size + bytes
   end
-  return concat(parts, separator)
+  parts[#parts + 1] = concat(list, separator, from, last)
+  return #parts == 1 and parts[1] or python.join(parts)
+end
+
+-- Takes only strings.
+function table.concat(list, separator, first, last)
+  separator, first, last = separator or "", first or 1, last or #list
+  if last - first < FEW_ITEMS then
+    local size = (last - first) * #separator
+    for at = first, last do size = size + #list[at] end
+    if size <= PART_BYTES then return concat(list, separator, first, last) end
+  end
+  return sandbox.uncounted(join, list, separator, first, last)
 end
 
 function string.rep(text, times)
@@ -27,20 +45,9 @@ function string.rep(text, times)
   return times % 2 == 0 and half .. half or half .. half .. text
 end
 
-local function in_parts(convert, is_reversed)
-  return function(text)
-    if #text <= PART_BYTES then return convert(text) end
-    local parts, count = {}, math.ceil(#text / PART_BYTES)
-    for index = 1, count do
-      local part = convert(sub(text, (index - 1) * PART_BYTES + 1, index * PART_BYTES))
-      parts[is_reversed and count + 1 - index or index] = part
-      pause()
-    end
-    return concat(parts)
-  end
+function string.reverse(text)
+  return #text <= PART_BYTES and reverse(text) or python.reverse(text)
 end
-string.reverse = in_parts(string.reverse, true)
-python.lower, python.upper = in_parts(python.lower), in_parts(python.upper)
 
 -- Takes a pattern such as "^[a-z]*()", and returns the position after its match.
 function sandbox.skip(text, pattern)

@@ -43,7 +43,7 @@ function sandbox.collect()
   repeat
     local is_done = collectgarbage("step", STEP_KIB)
     collectgarbage("stop")
-    sandbox.python.pause()
+    sandbox.python.pause_collection()
   until is_done
 end
 

@@ -10,17 +10,17 @@ from typing import Any, Final, NamedTuple, NoReturn
 from lupa.lua51 import LuaRuntime
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua import compiler, elementary, printing
+from quorate.kv.lua import compiler, elementary, long_strings, printing
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     ITEM_BYTES,
     ITEM_UNITS,
     Converter,
+    Tables,
     as_line,
     error_text,
     items_of,
     lua_bytes,
-    new_table,
     read_result,
     words_of,
 )
@@ -52,15 +52,24 @@ def _too_much_memory(max_bytes: int) -> bytes:
     )
 
 
+def _pause_collection() -> None:
+    """Makes glibc merge the small blocks that were freed. Else it does so for millions at once."""
+    bytearray(_MERGING_BYTES)
+    pause_point()
+
+
 _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
     b"pause": pause_point,
+    b"pause_collection": _pause_collection,
     b"check_memory": lambda size: _check_memory(_SPARE_BYTES + size),
     b"too_much_memory": _too_much_memory,
     b"call_with_list": lambda call, words: call(*words.values()),
     b"error_text": error_text,
-    b"sha1hex": lambda text: hashlib.sha1(text, usedforsecurity=False).hexdigest().encode(),
-    b"lower": bytes.lower,
-    b"upper": bytes.upper,
+    b"join": lambda parts: long_strings.join(items_of(parts)),
+    b"reverse": long_strings.reverse,
+    b"sha1hex": long_strings.sha1hex,
+    b"lower": partial(long_strings.convert, bytes.lower),
+    b"upper": partial(long_strings.convert, bytes.upper),
     b"format_float": printing.format_float,
     b"format_unsigned": printing.format_unsigned,
     b"calculate": elementary.calculate,
@@ -75,6 +84,7 @@ _SMALL_BYTES: Final = 64 * 1024
 _SPARE_BYTES: Final = 4 * 1024 * 1024
 """From level 7 on, more is checked for when it is needed."""
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
+_MERGING_BYTES: Final = 4096
 _MAX_SINGLE_WORDS: Final = 32
 _SHORT_STEPS: Final = 5_000
 _RUNS_PER_CHECK: Final = 32
@@ -108,7 +118,7 @@ class Runtime:
             attribute_filter=_no_attribute,
         )
         self._table = self._lua.table_from
-        self._new_table = partial(new_table, self._table, rules.most_at_once)
+        self._tables = Tables(self._table, rules.units_at_once)
         self._units_per_step = rules.units_per_step
         self._counts_memory = rules.counts_memory
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
@@ -212,7 +222,7 @@ class Runtime:
         """Returns the budget that is left, and the words in a form that `running.lua` takes."""
         host, words = self._host, [*keys, *arguments]
         size = sum(map(len, words))
-        units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
+        budget = units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
         units -= _ARGUMENT_UNITS * len(words) + size // BYTES_PER_UNIT
         self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * len(words)
         if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
@@ -226,9 +236,10 @@ class Runtime:
                     pause_point()
         if units < 0:  # the run ends at once
             return units, 0
-        if len(words) <= _MAX_SINGLE_WORDS:  # quicker than tables
+        price, tables = budget - units, self._tables
+        if len(words) <= _MAX_SINGLE_WORDS and price <= tables.units_at_once:  # quicker than tables
             return units, len(keys), *words
-        return units, self._new_table(keys), self._new_table(arguments)
+        return units, tables.make(keys, price), tables.make(arguments, price)
 
     def _call(
         self, left: float, resp: int, *values: bytes | float
@@ -255,7 +266,7 @@ class Runtime:
         self._reply_bytes += size
         if type(reply) is bytes:
             return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
-        converter = Converter(self._new_table, self._strings, left - units, resp)
+        converter = Converter(self._tables, self._strings, left - units, resp)
         value = converter.convert(reply)
         self._command_units += converter.units
         return units + converter.units, b"err" if type(reply) is ErrorReply else None, value

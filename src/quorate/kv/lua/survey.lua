@@ -12,6 +12,7 @@ local OBJECT_BYTES = { string = 80, table = 120, ["function"] = 100, thread = 12
 local ITEM_BYTES, FIELD_BYTES, FRAME_BYTES, LONG_STRING_BYTES = 24, 56, 80, 240
 local SURVEY_UNITS, VALUE_UNITS, OBJECT_UNITS, PAUSE_UNITS = 100000, 10, 30, 30000
 local LONG_STRING_UNITS, PROBE_UNITS = 150, 80
+local PAUSE_OBJECTS, SEEN_AT_ONCE = 4096, 130000
 local FEW_SLOTS, HASHED_BYTES, MAX_SIMILAR, MAX_TAIL_CALLS = 64, 32, 32, 100
 
 -- What a run notes about objects. They are the keys, so the order of these tables must not matter.
@@ -62,6 +63,16 @@ local function walk(run, max_bytes)
   local bytes, units, pause_at = run.code_bytes or 0, SURVEY_UNITS, 0
   local max_units, is_over, held = sandbox.units_left(), false, {}
 
+  -- A table grows without a pause, so `seen` is a chain of several.
+  local objects, chained_at = 0, SEEN_AT_ONCE
+  local function see(object)
+    seen[object], objects = true, objects + 1
+    if objects >= chained_at then
+      seen = setmetatable({}, { __index = seen })
+      chained_at = objects + math.max(SEEN_AT_ONCE, objects / 4)
+    end
+  end
+
   -- Many strings with one hash would make `seen` slow.
   local function reach_long_string(text)
     local similar, is_new = 1, true
@@ -72,7 +83,7 @@ local function walk(run, max_bytes)
       units = units + LONG_STRING_UNITS + #text / 16
     end
     if is_new then bytes = bytes + LONG_STRING_BYTES + #text end
-    if similar <= MAX_SIMILAR then seen[text] = true end
+    if similar <= MAX_SIMILAR then see(text) end
   end
 
   local function reach(value)
@@ -85,7 +96,8 @@ local function walk(run, max_bytes)
     local size = OBJECT_BYTES[kind]
     if not size or seen[value] or permanent[value] or is_over then return end
     if kind == "string" and #value >= HASHED_BYTES then return reach_long_string(value) end
-    seen[value], bytes, units = true, bytes + size, units + OBJECT_UNITS
+    see(value)
+    bytes, units = bytes + size, units + OBJECT_UNITS
     if kind == "string" then
       bytes = bytes + #value
     else
@@ -164,6 +176,7 @@ local function walk(run, max_bytes)
     local object = waiting[count]
     count = count - 1
     visit[type(object)](object)
+    if count % PAUSE_OBJECTS == 0 then pause() end -- an empty one reaches nothing
   end
   return bytes, units, seen, held
 end
