@@ -36,7 +36,8 @@ def parse_integer(argument: bytes) -> int:
     Raises:
         CommandError: the argument is none.
     """
-    if len(argument) <= _SAFE_DIGITS and argument.isdigit() and argument[0] != _ZERO:
+    length = len(argument)
+    if length <= _SAFE_DIGITS and argument.isdigit() and (length == 1 or argument[0] != _ZERO):
         return int(argument)  # by far the most frequent
     if _is_integer(argument) and -MAX_INTEGER - 1 <= (number := int(argument)) <= MAX_INTEGER:
         return number
