@@ -32,6 +32,7 @@ _STORE_STEPS: Final = 5
 _SEEN_STEPS: Final = 3
 """For each member of a union or a difference, which may enter a temporary set."""
 _FIRST_PAGE: Final = 128
+_FEW_SETS: Final = 4
 
 
 def _sets(call: Call, keys: tuple[bytes, ...], destination: bytes | None = None) -> Inputs:
@@ -83,7 +84,7 @@ def _union(call: Call, sets: Inputs) -> list[bytes]:
     members: list[bytes] = []
     try:
         for number in range(len(sets.keys)):
-            if number:
+            if number >= _FEW_SETS:
                 pause_point()
             value, before = sets.at(number), len(members)
             names = value.names()
