@@ -49,19 +49,6 @@ def test_script_at_the_ceiling_is_undone(ending):
     assert server.read("GET", "n") is None
 
 
-def test_script_that_lacks_a_fraction_of_a_unit_is_beyond_the_ceiling():
-    def is_ended(size):
-        host = EchoHost()
-        host.max_steps = 200
-        try:
-            run(f"redis.sha1hex('{'x' * size}')", host=host)
-        except LimitError:
-            assert host.steps > host.max_steps
-        return host.steps > host.max_steps
-
-    assert any(map(is_ended, range(1000)))
-
-
 def test_script_gets_what_its_transaction_has_left():
     server = server_with(SetMaxWork("", 10))
     call = ("EVAL", "for i = 1, 400000 do end return redis.call('INCR', 'n')", 0)

@@ -91,7 +91,7 @@ function sandbox.close_budget()
     sethook(threads[index])
     threads[index] = nil
   end
-  local units = math.floor(left - counted)
+  local units = left - counted
   left, counted, mark = math.huge, 0, 0
   return units, reason or units < 0 and SPENT or nil
 end
