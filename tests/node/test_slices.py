@@ -118,6 +118,19 @@ def test_writes_that_ask_for_lengths_wait_in_order(cluster):
     assert await_replies(cluster, client, 4) == [b"1", b"1", b"2", b"2"]
 
 
+def test_a_transaction_of_many_commands_does_not_wait_until_it_is_sent_again(cluster):
+    # Its memory was taken for the size of its entry, for which a disk gets more time.
+    leader = cluster.leader
+    writer = sending(leader, encode("MULTI") + encode("PING") * 16_000)
+    await_replies(cluster, writer, 16_001)
+    write_for(cluster, leader, 6)
+    step_until(cluster, lambda: is_busy(leader))
+    began = cluster.now
+    writer.send("EXEC")
+    assert str(await_replies(cluster, writer)[0]).startswith("UNKNOWN")
+    assert cluster.now - began < 5 * SECOND
+
+
 def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cluster):
     leader = cluster.leader
     write_for(cluster, leader, 6)

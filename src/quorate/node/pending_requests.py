@@ -474,7 +474,9 @@ class PendingRequests:
             if self._due(slot) > now:
                 return
             connection = slot.connection
-            if (pending is None or self._makes_progress(slot, now)) and not self._is_leaving:
+            if (
+                pending is None or self._makes_progress(slot, pending, now)
+            ) and not self._is_leaving:
                 self._extend(slot, now)
                 self.slow_writes.end_deferral(slot)
                 continue
@@ -490,7 +492,7 @@ class PendingRequests:
                 connection, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
             )
 
-    def _makes_progress(self, slot: Slot, now: int) -> bool:
+    def _makes_progress(self, slot: Slot, pending: PendingRequest, now: int) -> bool:
         """Whether a request waits for long commands, or for large data that is on its way."""
         timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
         served_at = slot.connection.served_at
@@ -504,8 +506,11 @@ class PendingRequests:
             return True
         if moved_at is not None and now < moved_at + timeout_us:
             return True
-        # It may also be on its way to the disks.
-        writing_us = slot.size // SLOWEST_DISK_BYTES_PER_US if slot.size > LARGE_DATA_BYTES else 0
+        if self._is_busy:
+            return False
+        # It may also be on its way to the disks. A transaction takes far less there than in memory.
+        size = sum(map(len, pending.commands)) if isinstance(pending, PendingWrite) else slot.size
+        writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
         return now < slot.arrived_at + timeout_us + writing_us
 
     def _abandon_all(self, *, write_refusal: bytes, read_refusal: bytes) -> None:
