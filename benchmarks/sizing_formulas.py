@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from quorate.kv.work import WORK_LEVEL
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
 
@@ -107,18 +108,19 @@ def memory_rows() -> list[str]:
     for mib in (160, 256, 512, 1024, 2048, 4096, 16_384):
         plan = MemoryPlan(mib * MIB)
         settings = plan.fit(NodeSettings())
-        limits = settings.limits
+        limits = settings.limits.at_level(WORK_LEVEL)
         sizes = (
             plan.max_memory,
             min(plan.log_bytes, settings.snapshots.max_raft_state),
-            min(plan.value_bytes, limits.max_large_value_bytes),
+            limits.max_large_value_bytes,
+            limits.large_request.max_request_bytes,
             limits.max_reply_bytes,
             limits.node_output_bytes,
         )
         cells = [
             mib,
             *(size // MIB for size in sizes),
-            min(plan.connections, limits.max_connections),
+            limits.max_connections,
         ]
         rows.append(f"| {' | '.join(f'{cell:,}' for cell in cells)} |")
     return rows

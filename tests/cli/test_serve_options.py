@@ -465,23 +465,31 @@ def test_plenty_of_memory_lowers_no_limit_and_raises_that_of_replies():
     assert (settings.raft, settings.replica) == (usual.raft, usual.replica)
     assert settings.snapshots.max_raft_state == usual.snapshots.max_raft_state
     assert settings.snapshots.sending_factor == usual.snapshots.sending_factor
-    assert settings.limits == msgspec.structs.replace(usual.limits, max_reply_bytes=2**29)
+    raised = msgspec.structs.replace(usual.limits, max_reply_bytes=2**29)
+    assert settings.limits.at_level(7) == raised
 
 
 def test_a_gibibyte_is_enough_to_read_a_million_members_of_100_bytes():
-    assert fitted("--memory=1GiB").limits.max_reply_bytes > 150_000_000
+    assert fitted("--memory=1GiB").limits.at_level(7).max_reply_bytes > 150_000_000
 
 
 def test_little_memory_lowers_defaults_but_not_what_was_given():
     small = fitted("--memory=160MiB", "--archive=/archive")
     assert small.snapshots.max_raft_state < 8 * 2**20
     assert small.raft.max_held_bytes < 8 * 2**20
-    assert small.limits.large_request.max_request_bytes <= 8 * 2**20
-    assert small.limits.node_output_bytes < 4 * 2**20
+    assert small.limits.at_level(7).large_request.max_request_bytes <= 8 * 2**20
+    assert small.limits.at_level(7).node_output_bytes < 4 * 2**20
     chosen = fitted("--memory=160MiB", given={"max_raft_state", "max_value_bytes"})
     assert chosen.snapshots.max_raft_state == 64 * 2**20
-    assert chosen.limits.large_request.max_request_bytes > chosen.limits.max_large_value_bytes
-    assert chosen.limits.max_large_value_bytes == 16 * 2**20
+    limits = chosen.limits.at_level(7)
+    assert limits.large_request.max_request_bytes > limits.max_large_value_bytes == 16 * 2**20
+
+
+def test_little_memory_refuses_and_evicts_no_more_than_before_until_level_7():
+    usual, small = server_config(options(*with_members())).settings, fitted("--memory=96MiB")
+    before, after = (msgspec.structs.asdict(s.limits.at_level(6)) for s in (usual, small))
+    changed = {name for name in before if before[name] != after[name]} - {"fitted"}
+    assert changed == {"connection_pending_bytes", "node_pending_bytes", "unchecked_request_bytes"}
 
 
 def test_memory_and_its_limit_from_the_file(config_file):

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from tests.node.cluster import SECOND, Cluster
 
+from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
 from quorate.storage.disaster import make_new_cluster
 from quorate.wire.announcement import PREVIEW_LEVELS, Levels
@@ -81,6 +82,22 @@ def test_an_upgraded_cluster_gets_no_limit():
     cluster.run_until_led().node.level.raise_to_latest(cluster.now, leader_address=None)
     assert limits(cluster) == {0}
     assert cluster.leader.node.state.level == PREVIEW_LEVELS.highest
+
+
+def test_a_small_node_refuses_large_values_only_once_the_level_is_raised():
+    cluster = Cluster(1, levels=Levels(1, 6))
+    assert ask(cluster, "SET", "k", "v") == b"OK"
+    limits = MemoryPlan(96 * MIB).fit(cluster.node_settings).limits
+    restart_all(cluster, levels=PREVIEW_LEVELS, limits=limits)
+    value = bytes(2 * MIB)
+    client = cluster.run_until_led().connect()
+    assert ask(cluster, "SET", "k", value) == b"OK"
+    assert ask(cluster, "QUORATE.LEVEL", "RAISE") != b""
+    client.send("SET", "k", value)
+    cluster.run(SECOND)
+    assert "exceeds maximum" in str(client.take_replies()[0])
+    assert ask(cluster, "GET", "k") == value
+    assert ask(cluster, "CONFIG", "GET", "maxclients") == [b"maxclients", b"629"]
 
 
 @pytest.mark.parametrize(("size", "limit"), [(MIB, SAFE_FOR_SMALL), (20 * MIB, 0)])

@@ -258,8 +258,8 @@ _STOP_MARGIN_S = 6.0
     type=Size(),
     envvar="QUORATE_MEMORY",
     help="The memory that this node may use; by default what its cgroup, `ulimit` and the machine "
-    "allow. With little of it, the defaults of --max-connections, --max-value-bytes, "
-    "--max-raft-state and --archive-hold are lower.",
+    "allow. With little of it, the defaults of --max-raft-state and --archive-hold are lower, "
+    "and from level 7 on those of --max-connections and --max-value-bytes.",
 )
 @click.option(
     "--maxmemory",

@@ -177,19 +177,13 @@ def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> Ser
     """
     memory = _memory(options)
     plan = MemoryPlan(memory.size)
-    shares = {
-        "max_connections": plan.connections,
-        "max_value_bytes": plan.value_bytes,
-        "max_raft_state": plan.log_bytes,
-        "archive_hold": plan.log_bytes,
-    }
     lowered = {
-        name: min(share, getattr(options, name))
-        for name, share in shares.items()
+        name: min(plan.log_bytes, getattr(options, name))
+        for name in ("max_raft_state", "archive_hold")
         if name not in given
     }
     config = server_config(msgspec.structs.replace(options, **lowered))
-    return msgspec.structs.replace(config, memory=memory, settings=plan.fit(config.settings))
+    return msgspec.structs.replace(config, memory=memory, settings=plan.fit(config.settings, given))
 
 
 def _memory(options: ServeOptions) -> Memory:

@@ -52,6 +52,9 @@ class ClientMemory:
         self._preferred: int | None = None
         self._preferred_progress_at = 0
 
+    def set_limits(self, limits: NodeLimits) -> None:
+        self._limits = limits
+
     # ------------------------------------------------------------------ replies
 
     @property

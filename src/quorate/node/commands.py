@@ -298,6 +298,10 @@ class Parser:
         self._limits = limits
         self.set_level(1)
 
+    def set_limits(self, limits: NodeLimits) -> None:
+        self._limits = limits
+        self.set_level(self.level)
+
     def set_level(self, level: int) -> None:
         """Parses by the limits and the commands of this level from now on."""
         limits = self._limits

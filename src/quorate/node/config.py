@@ -39,6 +39,7 @@ _RANGES = {
 
 def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> dict[str, str]:
     """Returns what a Redis would show that behaves like this node."""
+    limits = limits.at_level(level)
     longest = limits.max_value_bytes if level == 1 else limits.max_large_value_bytes
     return {
         "appendfsync": "always",

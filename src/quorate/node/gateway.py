@@ -9,6 +9,7 @@ from itertools import count
 
 from quorate.kv.query import Query
 from quorate.kv.replies import ErrorReply, Reply
+from quorate.kv.work import WORK_LEVEL
 from quorate.node.admin_setter import AdminSetter
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.backups import Backups
@@ -151,6 +152,15 @@ class Gateway:
             for connection in self._connections.values():
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
+
+    def fit_limits(self, level: int) -> None:
+        """Takes the limits of the cluster's known level. `self.level` is a guess at the start."""
+        if self._limits.fitted is not None and level >= WORK_LEVEL:
+            self._limits = self._limits.at_level(level)
+            self._memory.set_limits(self._limits)
+            self._parser.set_limits(self._limits)
+            for connection in self._connections.values():
+                connection.parser.large_limits = self._parser.large_limits
 
     def close_connection(self, connection_id: int, now: int) -> None:
         """Removes a client that has disconnected. Requests under way may still be executed."""

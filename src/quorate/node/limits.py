@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quorate.kv.work import WORK_LEVEL
 from quorate.raft.settings import convert_numbers
 from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
@@ -46,6 +47,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         retry_delay_us: pause before a refused operation is submitted again.
         session_keepalive_us: the longest time in which the node does not use its own session.
         debug_sleep_us: how long `DEBUG SLEEP` may block the node; 0 refuses `DEBUG`.
+        fitted: the limits that suit the node's memory; see `at_level`.
     """
 
     request: RequestLimits = RequestLimits()
@@ -73,6 +75,15 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     retry_delay_us: int = 20_000
     session_keepalive_us: int = 300_000_000
     debug_sleep_us: int = 0
+    fitted: "NodeLimits | None" = None
 
     def __post_init__(self) -> None:
         convert_numbers(self)
+
+    def at_level(self, level: int) -> "NodeLimits":
+        """Returns the limits in force. An upgrade alone must not refuse what worked before it."""
+        if self.fitted is None or level < WORK_LEVEL:
+            return self
+        # The limit on open files is applied later than that on memory.
+        connections = min(self.max_connections, self.fitted.max_connections)
+        return msgspec.structs.replace(self.fitted, max_connections=connections)

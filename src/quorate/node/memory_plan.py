@@ -5,6 +5,8 @@ shares add up to far less than the whole, because most bytes are there more than
 snapshot is taken or installed, a request on its way to the log, a reply while it is encoded.
 """
 
+from collections.abc import Container
+
 from msgspec.structs import replace
 
 from quorate.node.limits import NodeLimits
@@ -50,23 +52,24 @@ class MemoryPlan:
         return self._shared // 28
 
     @property
-    def connections(self) -> int:
-        return self._shared // 8 // _CONNECTION_BYTES
-
-    @property
     def peer_bytes(self) -> int:
         """What may wait to be sent to one other node."""
         return self._shared // 8
 
-    def fit(self, settings: NodeSettings) -> NodeSettings:
-        """Returns the settings with those limits adjusted for which `serve` has no option."""
+    def fit(self, settings: NodeSettings, given: Container[str] = ()) -> NodeSettings:
+        """Returns the settings with adjusted buffers and limits for clients.
+
+        Args:
+            settings: of a node with plenty of memory.
+            given: the options that the operator has set; they stay as they are.
+        """
         raft, replica, snapshots = settings.raft, settings.replica, settings.snapshots
         buffer = self._shared // 32
         uncommitted = self.value_bytes * 5 // 2  # each of three nodes may propose the longest value
         longest_logs = self._shared // 8 // max(1, snapshots.max_raft_state)
         return replace(
             settings,
-            limits=self._fit_limits(settings.limits, buffer),
+            limits=self._fit_limits(settings.limits, buffer, given),
             raft=replace(
                 raft,
                 max_append_bytes=min(raft.max_append_bytes, buffer // raft.max_appends_in_flight),
@@ -85,24 +88,31 @@ class MemoryPlan:
             ),
         )
 
-    def _fit_limits(self, limits: NodeLimits, buffer: int) -> NodeLimits:
-        large = limits.large_request
-        arguments = self._shared // 8 // _ARGUMENT_BYTES
+    def _fit_limits(self, limits: NodeLimits, buffer: int, given: Container[str]) -> NodeLimits:
+        """Lowers at every level what only slows clients down, and the rest from level 7 on."""
         unchecked = self._shared // 3 // _BUSY_CLIENTS
-        request_bytes = max(self.value_bytes, limits.max_large_value_bytes) + MIB
-        return replace(
+        limits = replace(
             limits,
-            large_request=replace(
-                large,
-                max_request_bytes=min(large.max_request_bytes, request_bytes),
-                max_arguments=min(large.max_arguments, arguments),
-            ),
-            max_arguments=min(limits.max_arguments, arguments),
-            transaction_bytes=min(limits.transaction_bytes, self._shared // 4),
-            max_reply_bytes=min(_LARGEST_REPLY_BYTES, self._shared // 5),
             connection_pending_bytes=min(limits.connection_pending_bytes, buffer // 2),
             node_pending_bytes=min(limits.node_pending_bytes, buffer),
             unchecked_request_bytes=min(limits.unchecked_request_bytes, unchecked),
+        )
+        value_bytes, connections = limits.max_large_value_bytes, limits.max_connections
+        if "max_value_bytes" not in given:
+            value_bytes = min(value_bytes, self.value_bytes)
+        if "max_connections" not in given:
+            connections = min(connections, self._shared // 8 // _CONNECTION_BYTES)
+        large = limits.large_request
+        request_bytes = min(large.max_request_bytes, max(self.value_bytes, value_bytes) + MIB)
+        fitted = replace(
+            limits,
+            large_request=replace(large, max_request_bytes=request_bytes),
+            max_arguments=min(limits.max_arguments, self._shared // 8 // _ARGUMENT_BYTES),
+            max_large_value_bytes=value_bytes,
+            max_reply_bytes=min(_LARGEST_REPLY_BYTES, self._shared // 5),
+            transaction_bytes=min(limits.transaction_bytes, self._shared // 4),
+            max_connections=connections,
             node_output_bytes=min(limits.node_output_bytes, buffer),
             node_incomplete_bytes=min(limits.node_incomplete_bytes, buffer),
         )
+        return replace(limits, fitted=fitted)

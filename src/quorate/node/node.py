@@ -252,6 +252,7 @@ class Node:
                 gateway.take_reports(reports, now)
             if level_may_change:
                 gateway.level = self.level.for_clients
+                gateway.fit_limits(replica.coming_level)
             if not self._default_limit.is_settled:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
             has_reads = gateway.advance(

@@ -18,6 +18,7 @@ import uvloop
 
 from quorate.codec import crc32c
 from quorate.compilation import BUILD, advice_on_speed
+from quorate.kv.work import WORK_LEVEL
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
@@ -309,7 +310,7 @@ async def _run(
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)
     links.start(driver)
-    spools = SpoolSpace(config.data_dir, config.settings.limits, stop.fail)
+    spools = SpoolSpace(config.data_dir, config.settings.limits.at_level(WORK_LEVEL), stop.fail)
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
         reuse_memory_of_large_values(config.memory.size)
