@@ -430,6 +430,17 @@ async def test_a_slow_reader_loses_messages(members):
                 assert most - 3 <= len(received) - 1 <= most
 
 
+async def test_a_small_node_sends_heartbeats_while_a_large_message_waits(members):
+    one, two = Peer(ONE, members), Peer(TWO, members)
+    one.hello = msgspec.structs.replace(one.hello, memory_bytes=96 * MIB, features=FEATURES)
+    two.hello = msgspec.structs.replace(two.hello, features=FEATURES)
+    async with running(one, two):
+        await one.await_change(TWO, up=True)
+        one.links.send(TWO, [Forward(1, 1, bytes(16 * MIB))])
+        one.links.send(TWO, [vote(1)])
+        assert await two.messages.get() == (ONE, vote(1))
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="the limit is one of Linux")
 async def test_a_silent_machine_ends_a_busy_link(members, monkeypatch):
     """TCP alone would wait for a quarter of an hour; `test_network.py` has a network that fails."""

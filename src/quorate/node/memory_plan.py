@@ -53,7 +53,7 @@ class MemoryPlan:
 
     @property
     def peer_bytes(self) -> int:
-        """What may wait to be sent to one other node."""
+        """What may wait in the socket's buffer for one other node."""
         return self._shared // 8
 
     def fit(self, settings: NodeSettings, given: Container[str] = ()) -> NodeSettings:

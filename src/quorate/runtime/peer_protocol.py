@@ -23,7 +23,7 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 HANDSHAKE_TIMEOUT_S = 5.0
 """A connection is aborted if it takes longer to be made, or until the other side's hello."""
 MAX_UNSENT_BYTES = 2 * LARGEST_REQUEST_BYTES
-"""Messages are dropped while a link has more than this to send; less with little memory.
+"""Messages are dropped while a link has more than this to send.
 
 Heartbeats have to pass while the largest entry waits.
 """
@@ -90,9 +90,10 @@ class PeerProtocol(asyncio.Protocol):
         self._tls = tls
         self._peer_log = peer_log
         self._connection = PeerConnection(mine)
-        self._max_unsent_bytes = MAX_UNSENT_BYTES
+        # Large messages that wait for their pieces do not count: they share the bytes of the log.
+        self._max_buffered_bytes = MAX_UNSENT_BYTES
         if mine.memory_bytes:
-            self._max_unsent_bytes = min(MAX_UNSENT_BYTES, MemoryPlan(mine.memory_bytes).peer_bytes)
+            self._max_buffered_bytes = MemoryPlan(mine.memory_bytes).peer_bytes
         self._transport: asyncio.Transport | None = None
         self._address = ("", 0)
         self._is_unwanted = False
@@ -251,8 +252,9 @@ class PeerProtocol(asyncio.Protocol):
     def send(self, messages: list[PeerMessage]) -> None:
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
-        unsent = self._transport.get_write_buffer_size() + self._connection.waiting_bytes
-        if unsent < self._max_unsent_bytes:
+        buffered = self._transport.get_write_buffer_size()
+        unsent = buffered + self._connection.waiting_bytes
+        if buffered < self._max_buffered_bytes and unsent < MAX_UNSENT_BYTES:
             self._write(self._connection.send(messages, monotonic_us()))
             self._note_carrying()
 
