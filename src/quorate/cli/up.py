@@ -117,8 +117,8 @@ def up(
 
 def _memory_options(nodes: int) -> list[str]:
     """Divides the memory among the nodes, which cannot know that they are in one cgroup."""
-    if "QUORATE_MEMORY" in os.environ:
-        return []
+    if given := os.environ.get("QUORATE_MEMORY"):  # the nodes do not inherit it
+        return [f"--memory={given}"]
     share = find_memory(nodes_on_machine=nodes, nodes_in_cgroup=nodes).size
     return [f"--memory={max(LEAST_MEMORY_BYTES, share)}"]
 
