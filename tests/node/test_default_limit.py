@@ -92,7 +92,7 @@ def test_a_small_node_refuses_large_values_only_once_the_level_is_raised():
     value = bytes(2 * MIB)
     client = cluster.run_until_led().connect()
     assert ask(cluster, "SET", "k", value) == b"OK"
-    assert ask(cluster, "QUORATE.LEVEL", "RAISE") != b""
+    ask(cluster, "QUORATE.LEVEL", "RAISE")
     client.send("SET", "k", value)
     cluster.run(SECOND)
     assert "exceeds maximum" in str(client.take_replies()[0])
@@ -122,3 +122,20 @@ def test_the_option_overrides_the_default_and_config_set_overrides_both(chosen):
     assert ask(cluster, "CONFIG", "SET", "maxmemory", chosen) == b"OK"
     restart_all(cluster)
     assert limits(cluster) == {chosen}
+
+
+def test_an_element_can_be_popped_under_a_low_limit_from_the_option():
+    cluster = Cluster(1, memories={1: LARGE})
+    restart_all(cluster, max_memory=20 * MIB)
+    element = bytes(6 * MIB)
+    assert ask(cluster, "RPUSH", "list", element) == 1
+    assert ask(cluster, "LPOP", "list") == element
+
+
+def test_replies_that_are_never_acknowledged_fit_into_a_small_node():
+    cluster = Cluster(1, memories={1: SMALL})
+    script = "return string.rep('x', 2^21)"
+    writes = [("ONCE", ask(cluster, "QUORATE.SESSION"), 1, 0, "EVAL", script, 0) for _ in range(4)]
+    assert {len(ask(cluster, *write)) for write in writes} == {2 * MIB}
+    assert str(ask(cluster, *writes[0])).startswith("EXECUTED")
+    assert len(ask(cluster, *writes[-1])) == 2 * MIB

@@ -47,7 +47,7 @@ _LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
-"""In its place under a proposed limit, which is low only on nodes that accept no such element. A
+"""In its place under a fitted limit, which is low only on nodes that accept no such element. A
 follower holds at least five copies of a reply."""
 
 CollectionT = TypeVar("CollectionT", bound=Collection)
@@ -97,6 +97,7 @@ class Keyspace:
             limit.
         is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, to 0 too.
         is_max_memory_proposed: whether it is a default that a leader has proposed.
+        is_max_memory_fitted: whether the last such default came from the memory of the voters.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
         expired_keys: how many were freed; no part of the replicated state.
@@ -107,6 +108,7 @@ class Keyspace:
         self.max_memory = 0
         self.is_max_memory_chosen = False
         self.is_max_memory_proposed = False
+        self.is_max_memory_fitted = False
         self.max_work_ms = DEFAULT_MAX_WORK_MS
         self.expired_keys = 0
         self.clock = Clock()
@@ -153,8 +155,8 @@ class Keyspace:
         """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
         if not self.max_memory:
             return LARGEST_VALUE_BYTES
-        is_proposed = self.is_max_memory_proposed
-        least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_proposed else _LEAST_REPLY_BYTES
+        is_fitted = self.is_max_memory_proposed and self.is_max_memory_fitted
+        least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
         return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
 
     def too_long(self) -> CommandError:

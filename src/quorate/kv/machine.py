@@ -111,6 +111,11 @@ class KeyValueMachine:
         """When an entry is needed, because a key expires; None if none does."""
         return self._keyspace.next_deadline_ms
 
+    @property
+    def stored_reply_bytes(self) -> int | None:
+        """See `LeveledMachine`. The longest reply fits, also after others had to go."""
+        return None if self._level < WORK_LEVEL else self._keyspace.max_reply_bytes // 4 * 5
+
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply. Never raises.
 
@@ -163,7 +168,7 @@ class KeyValueMachine:
         if isinstance(write, (SetMaxMemory, SetMaxWork)):
             return self._change_setting(write)
         if isinstance(write, ProposeMaxMemory):
-            return self._take_default_max_memory(write.size)
+            return self._take_default_max_memory(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
             return level1.apply(write, self._keyspace)
         return self._execute(as_request(write), size)
@@ -197,14 +202,15 @@ class KeyValueMachine:
             self._keyspace.is_max_memory_proposed = False
         return OK_REPLY
 
-    def _take_default_max_memory(self, size: int) -> bytes:
+    def _take_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
         keyspace = self._keyspace
         if self._level < WORK_LEVEL:
             return level1.MALFORMED
         is_of_earlier_level = keyspace.max_memory > 0 and not keyspace.is_max_memory_proposed
         if keyspace.is_max_memory_chosen or is_of_earlier_level:
             return encode_reply(0)
-        keyspace.max_memory, keyspace.is_max_memory_proposed = size, True
+        keyspace.max_memory, keyspace.is_max_memory_proposed = proposal.size, True
+        keyspace.is_max_memory_fitted = proposal.is_fitted
         return encode_reply(1)
 
     def _set_users(self, users: Users) -> None:

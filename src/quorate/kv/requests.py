@@ -136,9 +136,14 @@ class ProposeMaxMemory(
     """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
 
     It takes effect unless `CONFIG SET` has chosen a limit. The reply is 1 if it has, and else 0.
+
+    Attributes:
+        size: in bytes.
+        is_fitted: whether it follows from the memory of the voters, and not from an option.
     """
 
     size: Annotated[int, msgspec.Meta(ge=0)]
+    is_fitted: bool = True
 
 
 Setting = SetMaxMemory | SetMaxWork | ProposeMaxMemory

@@ -47,6 +47,7 @@ class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     max_work_ms: int = DEFAULT_MAX_WORK_MS
     is_max_memory_chosen: bool = False
     is_max_memory_proposed: bool = False
+    is_max_memory_fitted: bool = False
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -82,7 +83,10 @@ _decoder = msgspec.msgpack.Decoder(Section)
 
 def _changed_settings(keyspace: Keyspace) -> Settings | None:
     settings = Settings(
-        keyspace.max_work_ms, keyspace.is_max_memory_chosen, keyspace.is_max_memory_proposed
+        keyspace.max_work_ms,
+        keyspace.is_max_memory_chosen,
+        keyspace.is_max_memory_proposed,
+        keyspace.is_max_memory_fitted,
     )
     return None if settings == Settings() else settings
 
@@ -192,6 +196,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         keyspace.max_work_ms = contents.settings.max_work_ms
         keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
         keyspace.is_max_memory_proposed = contents.settings.is_max_memory_proposed
+        keyspace.is_max_memory_fitted = contents.settings.is_max_memory_fitted
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:

@@ -91,7 +91,7 @@ class DefaultLimit:
             self.is_settled = self._has_decided
         elif self._slot is None and now >= self._next_at:
             self._next_at = now + self._retry_us
-            command = encode_request(ProposeMaxMemory(self._wanted))
+            command = encode_request(ProposeMaxMemory(self._wanted, self._chosen is None))
             self._slot = self._gateway.write_first(command, now)
 
     def _decide(self, last_applied: int) -> None:

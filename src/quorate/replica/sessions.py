@@ -89,6 +89,7 @@ class SessionTable:
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
         self._reply_bytes = 0  # of the sessions of clients
+        self._replies = 0  # how many these are
         self._dropped_reply: bytes | None = None
         self._admits_oldest = False
         self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
@@ -194,7 +195,7 @@ class SessionTable:
             refused = max(1, len(submission.commands))
             return SubmissionOutcomes((Refusal.SESSION_EXPIRED,) * refused)
         self._touch(session, time_ms)
-        before_bytes = session.reply_bytes
+        before_bytes, before_replies = session.reply_bytes, len(session.stored)
         session.acknowledge(submission.acked)
         outcomes = _execute(
             session,
@@ -210,14 +211,22 @@ class SessionTable:
         )
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
-            if self._dropped_reply is not None and self._reply_bytes > MAX_REPLY_BYTES:
-                self._drop_replies(self._dropped_reply)
+            self._replies += len(session.stored) - before_replies
+            if self._dropped_reply is not None:
+                self._drop_excess_replies(self._dropped_reply, leveled)
         return SubmissionOutcomes(outcomes)
 
-    def _drop_replies(self, marker: bytes) -> None:
-        """Drops replies, those of the sessions that were idle longest first."""
+    def _drop_excess_replies(self, marker: bytes, leveled: LeveledMachine | None) -> None:
+        """Drops replies beyond the limit, those of the sessions that were idle longest first."""
+        most = MAX_REPLY_BYTES
+        share = None if leveled is None else leveled.stored_reply_bytes
+        if share is not None:
+            # Markers cannot be dropped. Without room for them each write would search all sessions.
+            most = min(most, share + 2 * len(marker) * self._replies)
+        if self._reply_bytes <= most:
+            return
         for session in self._sessions.values():
-            if self._reply_bytes <= MAX_REPLY_BYTES // 8 * 7:
+            if self._reply_bytes <= most // 8 * 7:
                 return
             if session.reply_bytes and not session.is_ordered:
                 self._keep_for_snapshot(session)
@@ -269,6 +278,7 @@ class SessionTable:
         for session in contents.sessions:
             if not session.is_ordered:
                 self._reply_bytes += sum(len(reply) for _, reply in session.stored.values())
+                self._replies += len(session.stored)
             if session.id in self._sessions:
                 self._sessions[session.id].stored.update(session.stored)
                 continue
@@ -333,6 +343,7 @@ class SessionTable:
             del self._id_of_owner[session.owner]
         else:
             self._reply_bytes -= session.reply_bytes
+            self._replies -= len(session.stored)
 
     def _make_room(self, time_ms: int) -> bool:
         """Makes room for one more client's session; returns False if all others are protected."""

@@ -30,6 +30,11 @@ class LeveledMachine(Protocol):
     Reads wait while a server applies an entry. This follows from state and entry alone.
     """
 
+    @property
+    def stored_reply_bytes(self) -> int | None:
+        """A lower limit on the stored replies of clients, from the state alone; None for none."""
+        ...
+
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
         """Begins with the next entry, or with the sections of a snapshot.
 
