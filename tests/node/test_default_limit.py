@@ -139,3 +139,17 @@ def test_replies_that_are_never_acknowledged_fit_into_a_small_node():
     assert {len(ask(cluster, *write)) for write in writes} == {2 * MIB}
     assert str(ask(cluster, *writes[0])).startswith("EXECUTED")
     assert len(ask(cluster, *writes[-1])) == 2 * MIB
+
+
+@pytest.mark.parametrize("steps", range(8))
+def test_a_first_leader_that_ends_early_leaves_no_cluster_without_a_limit(steps):
+    cluster = Cluster(memories=ALL_LARGE)
+    while not any(server.node.raft.is_leader for server in cluster.up):
+        cluster.step(SECOND // 100)
+    (leader,) = (server for server in cluster.up if server.node.raft.is_leader)
+    for _ in range(steps):
+        cluster.step()
+    cluster.crash(leader)
+    cluster.restart(leader)
+    assert ask(cluster, "SET", "k", "v") == b"OK"
+    assert limits(cluster) == {SAFE_FOR_LARGE}

@@ -79,3 +79,16 @@ def test_restored_table_drops_the_same(table):
         each.open_session(OpenSession(), index=20, time_ms=0)
         write(each, 20)
     assert copy.digest() == table.digest()
+
+
+def test_idle_sessions_with_many_replies_end_until_there_is_room():
+    limits = SessionLimits()
+    table = SessionTable(limits)
+    for session, (writes, time_ms) in enumerate([(1, 0), (100, 0), (100, 0), (100, 1)], 1):
+        table.open_session(OpenSession(), index=session, time_ms=time_ms)
+        submission = Submission(session, 0, 1, (b"write",) * writes)
+        table.submit(submission, time_ms=time_ms, apply=lambda _command: b"")
+    for each in (copy_of(table), table):
+        for room_bytes, left in ((70_000, 4), (50_000, 3), (0, 2)):
+            each.end_abandoned(limits.protected_ms + 1, room_bytes)
+            assert len(each) == left

@@ -358,4 +358,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 before=before,
                 leveled=self._leveled,
             )
+        room_bytes = None if self._leveled is None else self._leveled.stored_reply_bytes
+        if room_bytes is not None:
+            self._sessions.end_abandoned(self._time_ms, room_bytes)
         return self._sessions.open_session(operation, index=index, time_ms=self._time_ms)

@@ -41,6 +41,10 @@ MAX_REPLY_BYTES = 64 * 1024 * 1024
 """From level 2 on, the stored replies of all clients' sessions together are no longer than this."""
 
 
+_REPLY_MEMORY_BYTES = 210
+"""What a stored reply takes besides its own bytes."""
+_MANY_REPLIES = 16
+
 _MAX_SEQ = 2**63 - 1  # greater numbers are beyond every window, so that all stored ones encode
 
 _encoder = msgspec.msgpack.Encoder()
@@ -124,6 +128,22 @@ class SessionTable:
             if time_ms - longest_idle.last_active_ms <= self._limits.ttl_ms:
                 return
             self._end(longest_idle)
+
+    def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
+        """Ends idle sessions with many replies while the number of all replies needs more room.
+
+        A client that has ended never acknowledges its last writes.
+        """
+        excess = self._replies - room_bytes // _REPLY_MEMORY_BYTES
+        abandoned: list[Session] = []
+        for session in self._sessions.values():
+            if excess <= 0 or time_ms - session.last_active_ms <= self._limits.protected_ms:
+                break
+            if len(session.stored) > _MANY_REPLIES and not session.is_ordered:
+                abandoned.append(session)
+                excess -= len(session.stored)
+        for session in abandoned:
+            self._end(session)
 
     def end_all(self) -> None:
         """Ends all sessions."""
