@@ -396,3 +396,23 @@ def test_slow_follower_that_is_needed_costs_no_election():
     assert await_replies(cluster, client, turn_us=40_000) == [b"OK"]
     assert not is_busy(slow)
     assert {server.node.raft.current_term for server in cluster.up} == {term}
+
+
+def test_pipeline_that_stalls_is_answered_before_it_is_sent_again():
+    """Its time began anew at its timeout instead of at its last reply: 6 s of silence."""
+    cluster = started(size=1)
+    server = cluster.leader
+    client = server.connect()
+    server.disk.is_stalled = True
+    for count in (1, 150):
+        client.send(
+            "QUORATE.EXEC", 0, *[4, "SETRANGE", "text", 999_999, "x", 2, "DEL", "text"] * count
+        )
+        cluster.settle()
+    server.disk.is_stalled = False
+    cluster.now += 2 * SECOND
+    await_replies(cluster, client)
+    answered_at = cluster.now
+    (reply,) = await_replies(cluster, client, turn_us=100_000)
+    assert str(reply).startswith("UNKNOWN")
+    assert cluster.now - answered_at < 5 * SECOND

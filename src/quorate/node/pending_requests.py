@@ -241,10 +241,10 @@ class PendingRequests:
             self._begin(*self._take_from_backlog(connection, now))
         self.begin_backlog(connection, now)
 
-    def _extend(self, slot: Slot, now: int) -> None:
-        """Lets the timeout of a request count from now."""
+    def _extend(self, slot: Slot, start: int) -> None:
+        """Lets the timeout of a request count from this time."""
         if not self._is_leaving:
-            slot.deadline = now + self._limits.command_timeout_us
+            slot.deadline = start + self._limits.command_timeout_us
             self._unanswered.move_to_end(slot)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, Slot]:
@@ -474,6 +474,10 @@ class PendingRequests:
             if self._due(slot) > now:
                 return
             connection = slot.connection
+            served_at, extends = connection.served_at, pending is not None and not self._is_leaving
+            if served_at is not None and slot.deadline < served_at + timeout_us and extends:
+                self._extend(slot, served_at)  # the client's timeout counts from that reply too
+                continue
             if (
                 pending is None or self._makes_progress(slot, pending, now)
             ) and not self._is_leaving:
@@ -495,10 +499,7 @@ class PendingRequests:
     def _makes_progress(self, slot: Slot, pending: PendingRequest, now: int) -> bool:
         """Whether a request waits for long commands, or for large data that is on its way."""
         timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
-        served_at = slot.connection.served_at
-        if self._is_busy and (
-            slot.kind is not Write or (served_at is not None and now < served_at + timeout_us)
-        ):
+        if self._is_busy and slot.kind is not Write:
             return True
         if not self.is_patient:
             return False
