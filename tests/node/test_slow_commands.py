@@ -66,6 +66,8 @@ def test_wrong_setting_changes_none(call):
 
 
 def test_joined_writes_show_the_one_that_may_take_long(cluster, client, call):
+    for _ in range(20):  # only one that has been quick lately is joined
+        call("SUNIONSTORE b c")
     call("CONFIG SET slowlog-log-slower-than 0")
     client.send_raw(encode("SET", "a", 1) + encode("SUNIONSTORE", "b", "c") + encode("INCR", "a"))
     cluster.settle()

@@ -233,7 +233,7 @@ _PASSED_ON = {"quorate.level", "quorate.member", "quorate.status"}
 _MAX_NUMBER = 2**63 - 1
 _ENDS_EARLY = "QUORATE.EXEC ends in the middle of a command"
 _PART_CALLS = 512
-"""So many calls of `QUORATE.EXEC` are checked and encoded in a few milliseconds."""
+"""This many calls of `QUORATE.EXEC` are checked and encoded in a few milliseconds."""
 
 
 def commands_at(level: int) -> dict[bytes, Command]:

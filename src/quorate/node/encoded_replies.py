@@ -15,8 +15,9 @@ def end_of_replies(data: bytes, end: int, missing: int) -> int:
                 end, missing = run.end(), missing - SMALL_REPLIES
                 continue
             singly = SMALL_REPLIES
-        line = data[end : data.index(b"\n", end) + 1]
-        end, missing, singly = end + len(line), missing - 1, max(0, singly - 1)
+        line_end = data.index(b"\n", end) + 1
+        line = data[end:line_end]
+        end, missing, singly = line_end, missing - 1, max(0, singly - 1)
         match line[:1]:
             case b"$" if int(line[1:]) >= 0:
                 end += int(line[1:]) + 2
@@ -41,8 +42,9 @@ def errors_in(data: bytes) -> Iterator[bytes]:
     """Yields the errors in encoded replies, those inside of arrays too."""
     end = 0
     while end < len(data):
-        line = data[end : data.index(b"\n", end) + 1]
-        end += len(line)
+        line_end = data.index(b"\n", end) + 1
+        line = data[end:line_end]
+        end = line_end
         if line.startswith(b"-"):
             yield line
         elif line.startswith(b"$") and int(line[1:]) >= 0:

@@ -32,7 +32,8 @@ def _limits_in(replies: bytes) -> list[str]:
     if errors and len(replies) <= _MAX_WALKED_BYTES:
         errors = list(errors_in(replies))
     elif _is_error(replies):
-        errors.insert(0, replies[: replies.index(b"\n")])
+        first_end = replies.index(b"\n")
+        errors.insert(0, replies[:first_end])
     return [limit for limit in map(limit_of, errors) if limit is not None]
 
 

@@ -20,7 +20,7 @@ _AMPLE_BYTES = 1024 * MIB
 """What log and buffers take when all of them have their usual limits."""
 _LARGEST_REPLY_BYTES = 512 * MIB
 _BUSY_CLIENTS = 256
-"""Each client may have one short request beyond the limit on all requests: so many at a time."""
+"""Each client may have one short request beyond the limit on all requests: this many at a time."""
 _CONNECTION_BYTES = 10_000
 _ARGUMENT_BYTES = 112
 """What a short argument of a request takes in its two copies."""

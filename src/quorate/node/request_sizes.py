@@ -17,7 +17,7 @@ ANSWER_BYTES = 150
 MANY_WORDS: Final = 4_096
 """A request with more words is checked over several turns; see `long_requests`."""
 PART_WORDS: Final = 65_536
-"""Built-in functions go through so many words in a few milliseconds."""
+"""Built-in functions go through this many words in a few milliseconds."""
 
 
 def pending_bytes(arguments: list[bytes]) -> int:

@@ -18,7 +18,7 @@ LINGER_S = 1.0
 PIECE_BYTES: Final = 64 * 1024
 """The most that a transport holds of a client's replies at a time."""
 CUT_BYTES: Final = 4 * 1024 * 1024
-"""So much of a client's replies is cut into pieces in one pass of the event loop."""
+"""This much of a client's replies is cut into pieces in one pass of the event loop."""
 TLS_READ_BYTES: Final = 64 * 1024
 """The most that is decrypted at a time. With the rest of a record, it fits into the read buffer."""
 PLAIN_TEXT_REFUSAL: Final = (

@@ -21,7 +21,7 @@ from quorate.storage.errors import StorageError
 
 BLOCK_BYTES = 256 * 1024
 LEAST_READ_BYTES = 16 * 1024
-"""Without room in memory, so much is read from the file at a time."""
+"""Without room in memory, this much is read from the file at a time."""
 LOG_RESERVE_BYTES = 256 * 1024 * 1024
 """Space that stays free for the log, beside that for a snapshot."""
 _GROWTH_BYTES = 8 * 1024 * 1024

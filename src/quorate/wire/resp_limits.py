@@ -49,7 +49,7 @@ ARGUMENT_BYTES = 56
 
 UNFRAMED_ARGUMENTS = 100_000
 FRAMING_BYTES = 5
-"""Each further argument counts so much more, because a message between nodes has little room beyond
+"""Each further argument counts this much more, since a message between nodes has little room beyond
 `LARGEST_REQUEST_BYTES`."""
 
 
