@@ -16,6 +16,7 @@ from quorate import (
     OutOfMemoryError,
     PartlyExecutedError,
 )
+from quorate.node.limits import NodeLimits
 from quorate.wire.resp_client import encode_command
 
 pytestmark = pytest.mark.processes
@@ -171,7 +172,7 @@ async def test_scans(shared_cluster, clerk, key, other):
 
 def test_too_many_values_are_refused(clerk, key):
     with pytest.raises(CommandError):
-        clerk.list(key).push_back(*[b""] * 100_001)
+        clerk.list(key).push_back(*[b""] * NodeLimits().max_arguments)
 
 
 def test_full_memory(shared_cluster, clerk, key):
