@@ -48,7 +48,7 @@ class ReplyWriter:
         )
         self._given = 0
         self._pieces: deque[bytes] = deque()
-        self._uncut: deque[memoryview] = deque()  # behind the pieces
+        self._uncut: list[memoryview] = []  # behind the pieces; an empty deque takes 700 bytes
         self._is_cut_scheduled = False
         self._waiting_bytes = 0  # of both; 0 unless it is paused
         self._is_paused = False
@@ -118,9 +118,11 @@ class ReplyWriter:
             asyncio.get_running_loop().call_soon(self._cut)
 
     def _cut_piece(self) -> bytes:
-        rest = self._uncut.popleft()
+        rest = self._uncut[0]
         if len(rest) > PIECE_BYTES:
-            self._uncut.appendleft(rest[PIECE_BYTES:])
+            self._uncut[0] = rest[PIECE_BYTES:]
+        else:
+            del self._uncut[0]
         return bytes(rest[:PIECE_BYTES])
 
     def _write_at_once(self, data: memoryview) -> int:
