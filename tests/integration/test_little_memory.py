@@ -1,4 +1,4 @@
-"""Nodes with default settings whose processes may use little memory."""
+"""Nodes with default settings, in processes that may use little memory."""
 
 import shutil
 import subprocess

@@ -105,7 +105,7 @@ class Slot:
 
 
 class Answers:
-    """Collects the slots of all connections whose replies can be sent, for the `Meter`.
+    """Collects the slots with replies that can be sent, of all connections, for the `Meter`.
 
     Attributes:
         refused: for each reply with errors at limits: its client, its command, and these limits.
