@@ -393,7 +393,7 @@ def test_a_node_that_listens_on_loopback():
         ({"max_memory": 22 * 2**20}, "nothing is wrong"),
         ({"data_bytes": 0}, "nothing is wrong"),
         ({"memory_bytes": 0}, "nothing is wrong"),
-        ({}, "160 MiB of node 1 and end it, because the cluster has no maxmemory: run `CONFIG"),
+        ({}, "fill its 160 MiB and end it, because the cluster has no maxmemory: run `CONFIG"),
         ({"level": 4}, "raise the cluster's level, then run `CONFIG SET maxmemory 22mb`"),
         ({"max_memory": 2**30}, "is 1024mb: run `CONFIG SET maxmemory 22mb`, or give the node"),
     ],

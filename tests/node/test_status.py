@@ -147,6 +147,9 @@ def test_the_status_of_each_node(cluster):
             "memory_bytes": 0,
             "data_bytes": 124,
             "max_memory": 0,
+            "is_replaying": False,
+            "clock_ms": 0,
+            "findings": [],
         }
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from quorate.node.exposition import Samples, family_lines
+from quorate.node.findings.catalogue import FINDINGS, findings_of
 from quorate.node.meter import Meter
 from quorate.node.overview import NodeView
 from quorate.node.status import MemberStatus, NodeInfo, NodeStatus, Statistics
@@ -75,7 +76,17 @@ def _expiries(status: NodeStatus) -> Samples:
     return {(each.kind, each.subject): each.expires_ms // 1000 for each in by_end}
 
 
+def _findings(status: NodeStatus) -> Samples:
+    present = {each.name for each in findings_of(status)}
+    return {(each.name, each.severity): each.name in present for each in FINDINGS}
+
+
 METRICS = (
+    Metric(
+        "quorate_finding{name,severity}",
+        "1 while this node reports that finding, else 0.",
+        lambda node: _findings(node.status),
+    ),
     # ------------------------------------------------------------------ commands and clients
     Metric(
         "quorate_commands_total",

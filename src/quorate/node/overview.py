@@ -8,6 +8,7 @@ from quorate.clerk.addresses import parse_address
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures, Query
 from quorate.kv.replies import Reply
+from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
 from quorate.node.refusals import RefusalStatus
 from quorate.node.status import (
@@ -52,6 +53,7 @@ class Overview:
         info: see above.
         describe_archive: set by the runtime of a node that has one.
         list_refusals: set by the node.
+        findings: updated with each status.
     """
 
     def __init__(
@@ -66,8 +68,10 @@ class Overview:
         self.info = info
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
+        self.findings = FindingTracker()
         self._replica = replica
         self._raft = replica.raft
+        self._index_at_start = replica.raft.last_index
         self._election_timeout_us = election_timeout_us
         self._links: dict[NodeId, LinkStatus] = {}
 
@@ -126,6 +130,11 @@ class Overview:
 
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""
+        facts = self._facts(connections)
+        findings = self.findings.update(facts, self.info.read_monotonic_us())
+        return msgspec.structs.replace(facts, findings=findings)
+
+    def _facts(self, connections: int) -> NodeStatus:
         raft, info, taker = self._raft, self.info, self._replica.taker
         figures = self.figures
         taking, receiving = taker.snapshot_under_way, raft.receiving
@@ -179,6 +188,9 @@ class Overview:
             memory_bytes=info.memory_bytes,
             data_bytes=figures.data_bytes,
             max_memory=figures.max_memory,
+            is_replaying=self._replica.state.last_applied
+            < min(self._index_at_start, raft.last_index),
+            clock_ms=info.read_wall_clock_ms(),
             level=self._level.present,
             latest_level=self._level.offered,
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,

@@ -110,6 +110,24 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     trouble: str
 
 
+class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that is wrong, as a node reports it; see `node.findings.definition`.
+
+    It is complete in itself, so that a command of this release can show a finding of a later one.
+    `age_ms` is how long it has lasted.
+    """
+
+    name: str
+    severity: str
+    subject: str
+    cause: str
+    action: str
+    age_ms: int
+    prevents_serving: bool
+    prevents_restart: bool
+    prevents_failover: bool
+
+
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node; `QUORATE.STATUS` answers it as JSON.
 
@@ -166,6 +184,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
         memory_bytes: what its process may use; 0 if that is not known.
         data_bytes: the computed memory of its data.
         max_memory: the cluster's limit on that; 0 for none.
+        is_replaying: whether it has yet to apply entries that its log had at its start.
+        clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
+        findings: what is wrong; None from an earlier release.
     """
 
     id: int
@@ -214,6 +235,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     data_bytes: int = 0
     max_memory: int = 0
+    is_replaying: bool = False
+    clock_ms: int = 0
+    findings: tuple[FindingStatus, ...] | None = None
 
 
 class Statistics(msgspec.Struct):
@@ -242,7 +266,7 @@ class Statistics(msgspec.Struct):
         self.refused_connections = self.evicted_clients = 0
 
 
-def _no_bytes() -> int:
+def _zero() -> int:
     return 0
 
 
@@ -254,6 +278,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     """What stays the same while a node runs; fields as in `NodeStatus`.
 
     Attributes:
+        read_monotonic_us: returns the present `now`, for the age of findings.
+        read_wall_clock_ms: returns what the machine's clock shows.
         measure_memory: returns how much memory the process has, in bytes.
         measure_free_space: the same for the file system of the data; None if that is not known.
         measure_processor_s: returns the processor time of the process, if that is known.
@@ -270,7 +296,9 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     build: str = "interpreted"
     started_ms: int = 0
     memory_bytes: int = 0
-    measure_memory: Callable[[], int] = _no_bytes
+    read_monotonic_us: Callable[[], int] = _zero
+    read_wall_clock_ms: Callable[[], int] = _zero
+    measure_memory: Callable[[], int] = _zero
     measure_free_space: Callable[[], int | None] = _unknown
     measure_processor_s: Callable[[], float | None] = _unknown
     client_sockets: tuple[str, ...] = ()

@@ -5,12 +5,12 @@ import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
+from quorate.node.findings.catalogue import findings_of
 from quorate.node.refusals import describe_refusals
 from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
 from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import expiry_warnings
-from quorate.runtime.memory_warnings import memory_warning
 from quorate.runtime.own_addresses import unreachable_reason
 
 ARCHIVE_LAG_WARNING_MS = 60_000
@@ -63,7 +63,11 @@ def explanation(
     lines += _unreachable_from_here(newest, troubles, running)
     lines += [*expiry_warnings(members), *_archive_warnings(members)]
     lines += [f"node {s.id} {describe_refusals(each)}" for s in members for each in s.refusals]
-    lines += filter(None, map(memory_warning, members))
+    lines += [
+        f"node {status.id}: {finding.cause}: {finding.action} [{finding.name}]"
+        for status in members
+        for finding in findings_of(status)
+    ]
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, True

@@ -35,6 +35,7 @@ from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
     ACCESS_ADVICE,
     PATIENCE_S,
@@ -50,7 +51,6 @@ from quorate.runtime.listening import Listeners, listen
 from quorate.runtime.log_writer import LogWriter
 from quorate.runtime.member_inquiry import inquire_when_needed
 from quorate.runtime.memory import UNKNOWN_MEMORY, Memory, resident_bytes
-from quorate.runtime.memory_warnings import logging_memory_warnings
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.own_addresses import change_to_tell, unreachable_reason
 from quorate.runtime.peer_links import PeerLinks
@@ -316,7 +316,7 @@ async def _run(
         reuse_memory_of_large_values(config.memory.size)
     with (
         _maintaining_tls(config, tls, node, links),
-        logging_memory_warnings(node),
+        logging_findings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):
         async with _accepting_clients(clients, tls, driver, spools):
@@ -411,6 +411,8 @@ def _node_info(
         build=BUILD,
         started_ms=wall_clock_ms(),
         memory_bytes=config.memory.size,
+        read_monotonic_us=monotonic_us,
+        read_wall_clock_ms=wall_clock_ms,
         measure_memory=resident_bytes,
         measure_free_space=partial(free_bytes, config.data_dir),
         measure_processor_s=time.process_time,

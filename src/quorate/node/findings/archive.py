@@ -1,0 +1,5 @@
+"""Findings about the archive."""
+
+from quorate.node.findings.definition import Family
+
+ARCHIVE = Family()

@@ -1,0 +1,5 @@
+"""Findings about leader, members and level."""
+
+from quorate.node.findings.definition import Family
+
+CLUSTER = Family()

@@ -1,0 +1,96 @@
+"""How a finding is defined: one decorator above the function that detects it."""
+
+from collections.abc import Callable, Iterable
+from typing import Literal, NamedTuple
+
+from quorate.node.status import FindingStatus, NodeStatus
+
+Severity = Literal["notice", "warning", "critical"]
+"""`critical`: clients fail or data is at risk. `warning`: act today. `notice`: act some day."""
+
+
+class Occurrence(NamedTuple):
+    """One case of a finding.
+
+    Attributes:
+        cause: a clause with the figures of this case, such as "its disk has not synced for 12 s".
+            It follows "node 2: " or "nodes 1, 2, 3: ".
+        subject: tells several cases on one node apart, such as a member or a file. It stays the
+            same while the case lasts.
+        action: replaces the finding's own, if this case allows a more exact one.
+    """
+
+    cause: str
+    subject: str = ""
+    action: str = ""
+
+
+Detector = Callable[[NodeStatus], Iterable[Occurrence]]
+
+
+class Finding(NamedTuple):
+    """Something that can be wrong.
+
+    Attributes:
+        name: in status, log and metrics. It never changes.
+        severity: see `Severity`.
+        cause: what it means, for the manual and the alert.
+        action: what to do.
+        detect: returns the cases that a status shows.
+        delay_s: how long a case has to last before it is reported.
+        prevents_serving: whether clients should use another node; `/readyz` then fails.
+        prevents_restart: whether the node might not come back if it were stopped.
+        prevents_failover: whether the cluster cannot rely on the node while another is stopped.
+    """
+
+    name: str
+    severity: Severity
+    cause: str
+    action: str
+    detect: Detector
+    delay_s: int
+    prevents_serving: bool
+    prevents_restart: bool
+    prevents_failover: bool
+
+    def describe(self, occurrence: Occurrence, *, age_ms: int) -> FindingStatus:
+        """Returns one case as a status shows it."""
+        return FindingStatus(
+            name=self.name,
+            severity=self.severity,
+            subject=occurrence.subject,
+            cause=occurrence.cause,
+            action=occurrence.action or self.action,
+            age_ms=age_ms,
+            prevents_serving=self.prevents_serving,
+            prevents_restart=self.prevents_restart,
+            prevents_failover=self.prevents_failover,
+        )
+
+
+class Family:
+    """The findings of one subject."""
+
+    def __init__(self) -> None:
+        self.findings: list[Finding] = []
+
+    def finding(
+        self,
+        name: str,
+        severity: Severity,
+        *,
+        cause: str,
+        action: str,
+        delay_s: int = 0,
+        prevents_serving: bool = False,
+        prevents_restart: bool = False,
+        prevents_failover: bool = False,
+    ) -> Callable[[Detector], Detector]:
+        """Defines a finding by the function below; the arguments are those of `Finding`."""
+
+        def define(detect: Detector) -> Detector:
+            effects = (prevents_serving, prevents_restart, prevents_failover)
+            self.findings.append(Finding(name, severity, cause, action, detect, delay_s, *effects))
+            return detect
+
+        return define
