@@ -8,7 +8,11 @@ spec:
   ordinals:
     start: 1  # pod quorate-1 is node 1
   podManagementPolicy: Parallel  # no node is ready before the others run
-  minReadySeconds: 10
+  # A rolling update would stop a pod while another is down: with `Parallel` it does not look at the
+  # others, and the disruption budget does not apply to it. `./restart-pods` checks first.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null  # removes the default from a StatefulSet that exists
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
@@ -33,7 +37,7 @@ spec:
                     app.kubernetes.io/name: quorate
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 20
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -70,6 +74,9 @@ spec:
             - {name: client, containerPort: 7001}
             - {name: peer, containerPort: 8001}
             - {name: http, containerPort: 9001}
+          lifecycle:
+            preStop:  # until no machine sends new clients of the service here
+              sleep: {seconds: 5}
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2

@@ -10,6 +10,8 @@ import pytest
 import yaml
 from tests.deploy.deployments import DEPLOY, image_instruction, manifest
 
+from quorate.node.settings import NodeSettings
+
 
 def resources():
     for name in manifest("kustomization.yaml")["resources"]:
@@ -37,6 +39,17 @@ def test_pods_find_each_other_before_they_are_ready():
     assert service["spec"]["clusterIP"] == "None"
     assert service["spec"]["publishNotReadyAddresses"]
     assert spec["podManagementPolicy"] == "Parallel"
+
+
+def test_kubernetes_restarts_no_pod_by_itself():
+    # With `Parallel`, a rolling update deleted the highest pod while another was down.
+    assert manifest("statefulset.yaml")["spec"]["updateStrategy"]["type"] == "OnDelete"
+
+
+def test_a_pod_has_time_to_leave_the_service_and_to_stop():
+    pod = manifest("statefulset.yaml")["spec"]["template"]["spec"]
+    pause_s = pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"]
+    assert 0 < pause_s < pod["terminationGracePeriodSeconds"] - NodeSettings().stop_timeout_s
 
 
 def test_pods_run_as_the_user_of_the_image():

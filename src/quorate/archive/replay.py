@@ -6,6 +6,8 @@ from typing import Self
 from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
 from quorate.archive.errors import DamageError, reading
 from quorate.archive.names import format_date
+from quorate.archive.object_store import ArchiveError
+from quorate.kv.lua.self_check import LuaDiffersError, check_lua
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
@@ -41,6 +43,10 @@ class Replay:
     """
 
     def __init__(self) -> None:
+        try:
+            check_lua()
+        except LuaDiffersError as error:
+            raise ArchiveError(str(error)) from error
         self.machine = KeyValueMachine()
         self.sessions = SessionTable(SessionLimits())
         self.state: ReplicatedState[Query, Reply] = ReplicatedState(

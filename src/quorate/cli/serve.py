@@ -25,6 +25,7 @@ from quorate.cli.serve_options import (
     fitted_server_config,
 )
 from quorate.kv.keyspace import LARGEST_VALUE_BYTES
+from quorate.kv.lua.self_check import LuaDiffersError
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.failures import ApplyError
@@ -355,6 +356,7 @@ def serve(
     except (
         CannotListenError,
         CertificateError,
+        LuaDiffersError,
         StartError,
         StorageError,
         UnknownLevelError,

@@ -18,6 +18,7 @@ import uvloop
 
 from quorate.codec import crc32c
 from quorate.compilation import BUILD, advice_on_speed
+from quorate.kv.lua.self_check import check_lua
 from quorate.kv.work import WORK_LEVEL
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.node import Node
@@ -178,10 +179,12 @@ def run_server(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     Raises:
         CannotListenError: it cannot listen on its addresses. Nothing was written.
         CertificateError: its files for TLS cannot be used. Nothing was written.
+        LuaDiffersError: scripts would give other results here. Nothing was written.
         StartError: its configuration or environment is wrong. Nothing was written.
         StorageError: the data directory cannot be used, or failed while the server ran. Everything
             that was acknowledged is durable.
     """
+    check_lua()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_serve(config, surroundings))
 

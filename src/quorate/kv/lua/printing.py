@@ -8,4 +8,5 @@ def format_float(directive: bytes, precision: int, value: float) -> bytes:
 
 def format_unsigned(directive: bytes, value: float) -> bytes:
     """Returns the digits of the lowest 64 bits."""
-    return directive % (int(value) % 2**64)
+    # On ARM, lupa hands 2**63 over as the integer 2**63 - 1, because its cast saturates there.
+    return directive % (int(float(value)) % 2**64)

@@ -1,0 +1,154 @@
+"""Checks that this machine's Lua computes what every other node's does.
+
+Results and counted work follow from the build of Lua in lupa, the processor and the C library. Each
+script below covers one such dependence, and has a checksum of its reply and its work at each level.
+A released level's checksums never change; after a change to a draft, its test shows the new ones.
+"""
+
+import functools
+import hashlib
+from typing import NamedTuple
+
+import lupa.lua51
+
+from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
+from quorate.kv.lua.sandbox import Sandbox
+from quorate.kv.replies import Reply
+
+TESTED_LUPA = "2.8"
+
+_RULES = (LEVEL_6, LEVEL_7)
+_MAX_BYTES = 1024 * 1024
+_EDGES = """
+local edges = {0, 0.5, -1.5, 2^31, -2^31, 2^32, 2^53, 2^63, -2^63, 2^64, 1e300, 5e-324, 1/0, 0/0}
+local out = {}
+local function add(...) for _, value in ipairs({...}) do out[#out + 1] = value end end
+"""
+
+
+class LuaDiffersError(Exception):
+    """This machine would run scripts differently from other nodes."""
+
+
+class Probe(NamedTuple):
+    """A fixed script.
+
+    Attributes:
+        subject: what it covers.
+        checksums: the right ones at levels 6 and 7.
+        source: continues `_EDGES`, and adds its results to `out`.
+    """
+
+    subject: str
+    checksums: tuple[str, str]
+    source: str
+
+
+PROBES = (
+    Probe(
+        "numbers as integers",
+        ("83b7ba46", "3453a065"),
+        """for _, n in ipairs(edges) do
+             add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
+             add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
+           end""",
+    ),
+    Probe(
+        "numbers as text",
+        ("089d190d", "61b4ce72"),
+        """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
+           for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
+             add(tostring(tonumber(text)))
+           end
+           add(cjson.encode(cjson.decode('[0.1, 1e15, 123456789012345678, "\\\\u00e9"]')))""",
+    ),
+    Probe(
+        "arithmetic",
+        ("dc1e6f66", "4318d8b3"),
+        """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
+             add(struct.pack('>dddd', n % 0.3, n % -3, n * 0.1 + 0.7, math.fmod(n, 0.7)))
+           end
+           add(struct.pack('>dddd', 2.5 ^ 0.3, math.log(7), math.sin(2), math.random()))""",
+    ),
+    Probe(
+        "the order in tables",
+        ("91399708", "9e39ee93"),
+        """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
+           for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
+           for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
+           for key in pairs(t) do add(tostring(key)) end
+           add(#t, #{1, nil, 3, nil})""",
+    ),
+    Probe(
+        "the order and case of strings",
+        ("cee0535e", "e49a2663"),
+        """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
+           table.sort(words)
+           add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
+    ),
+    Probe(
+        "errors and coroutines",
+        ("5901935a", "61973be7"),
+        """add(select(2, pcall(function() return out.missing.field end)))
+           add(select(2, loadstring('x = = 1')))
+           for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do
+             add(n)
+           end""",
+    ),
+    Probe(
+        "the limit on work", ("60ed767f", "1f1edd5f"), "while true do redis.call('ECHO', '') end"
+    ),
+)
+
+
+class _EchoHost:
+    """Answers each command with its last word."""
+
+    def __init__(self) -> None:
+        self.steps = self.seed = self.calls = 0
+        self.max_steps, self.max_bytes = MAX_SCRIPT_STEPS // 8, _MAX_BYTES
+
+    def call(self, words: list[bytes], /) -> Reply:
+        self.calls += 1
+        return words[-1]
+
+    def may_call(self, _words: list[bytes], /) -> bool:
+        return True
+
+    def log(self, level: int, text: bytes, /) -> None:
+        pass
+
+
+def compute_checksums() -> dict[str, tuple[str, ...]]:
+    """Runs the probes on this machine. Returns the checksums by subject."""
+    sandboxes = [Sandbox(rules) for rules in _RULES]
+    return {each.subject: tuple(_checksum(box, each) for box in sandboxes) for each in PROBES}
+
+
+def _checksum(sandbox: Sandbox, probe: Probe) -> str:
+    host, source = _EchoHost(), f"{_EDGES}{probe.source} return out".encode()
+    try:
+        outcome = repr(sandbox.run_script(source, b"probe", (), (), host))
+    except CommandError as error:
+        outcome = str(error)
+    return hashlib.sha256(f"{outcome} {host.steps} {host.calls}".encode()).hexdigest()[:8]
+
+
+@functools.cache
+def check_lua() -> None:
+    """Raises `LuaDiffersError` unless all probes give their checksums."""
+    try:
+        computed = compute_checksums()
+    except (lupa.lua51.LuaError, TypeError, ValueError, AssertionError) as error:
+        raise _differs(f"it fails with {error!r}") from error
+    if wrong := [each.subject for each in PROBES if computed[each.subject] != each.checksums]:
+        raise _differs(f"it differs in {', '.join(wrong)}")
+
+
+def _differs(reason: str) -> LuaDiffersError:
+    return LuaDiffersError(
+        f"the Lua of lupa {lupa.__version__} on this machine would give scripts other results than "
+        f"on other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`; if that does not help, "
+        "use another kind of machine, and report this"
+    )
