@@ -244,6 +244,7 @@ class Server:
             ),
             raft_state_bytes=self.disk.size,
             users=self.disk.store.users,
+            quarantine=self.disk.store.quarantine,
             timer=self._cluster.timer,
         )
         for other in self._cluster.up:
@@ -310,6 +311,8 @@ class Server:
             return self._carry_out(urgent)
         ready = self.node.take_ready(self.now)
         packets = self._carry_out(ready.replica)
+        if ready.quarantine is not None:
+            self.disk.store.mark_quarantined(ready.quarantine)
         if ready.clients.users is not None:
             self.disk.store.remember_users(ready.clients.users)
         self.audit += ready.clients.audit

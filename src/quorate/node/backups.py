@@ -192,6 +192,10 @@ class Backups:
             self._fetch_more(download)
         return piece
 
+    def is_sent_to(self, connection: Connection) -> bool:
+        """Whether a connection has begun a backup."""
+        return self._download_of(connection) is not None
+
     def _download_of(self, connection: Connection) -> _Download | None:
         download = self._download
         return download if download is not None and download.connection is connection else None

@@ -292,6 +292,13 @@ class Connection:
         return not self._slots and not self.unread
 
     @property
+    def has_replies_under_way(self) -> bool:
+        """Whether a reply exists, or may be computed, and the socket has not taken all of it."""
+        if self._output or not self.is_writable:
+            return True
+        return any(slot.reply is not None or slot.read is not None for slot in self._slots)
+
+    @property
     def is_running(self) -> bool:
         """Whether any request has begun and is not answered."""
         return any(self.running.values())

@@ -221,6 +221,24 @@ class Gateway:
         """Gives no request more time from now on, because the node is about to end."""
         self._pending.leave()
 
+    def withhold_data(self, refusal: bytes, now: int) -> None:
+        """Lets no client get anything more that comes from the state; `advance` needs the refusal.
+
+        Requests that wait get the refusal, or `UNKNOWN` if they were submitted. A reply that exists
+        cannot be taken back, so its connection ends.
+        """
+        is_reporting = self._reporter.is_paused  # some of its replies exist already
+        self._dispatcher.killed += [
+            connection.id
+            for connection in self._connections.values()
+            if connection.has_replies_under_way
+            or self._backups.is_sent_to(connection)
+            or (is_reporting and not connection.is_idle)
+        ]
+        self._guard.refusal = refusal
+        if not is_reporting:
+            self._pending.expire(now, refusal=refusal, finishes_begun=False, is_hopeless=False)
+
     @property
     def is_idle(self) -> bool:
         """Whether every request is answered and every answer was given out."""

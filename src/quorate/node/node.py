@@ -26,7 +26,7 @@ from quorate.node.meter import Meter
 from quorate.node.overview import Overview
 from quorate.node.own_session import OwnSession
 from quorate.node.ready import GatewayReady, NodeReady
-from quorate.node.results import REMOVED, encode_not_leader
+from quorate.node.results import QUARANTINED, REMOVED, encode_not_leader
 from quorate.node.server_commands import ServerCommands
 from quorate.node.service import TABLE, Service
 from quorate.node.settings import NodeSettings
@@ -40,6 +40,7 @@ from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import ReplicaLimits
 from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
+from quorate.storage.quarantine import Quarantine
 from quorate.wire.peer_hello import Hello
 
 _REQUEST_IDS_PER_BOOT = 1 << 40
@@ -58,6 +59,7 @@ class Node:
         raft_state_bytes: how much Raft state the disk holds.
         service: what the node replicates.
         users: those that it knew before this start.
+        quarantine: the mark of its data directory, if that has one.
         timer: decides where the slices of long commands end. Without one, they do not pause.
 
     Attributes:
@@ -70,7 +72,7 @@ class Node:
         raft: what this server knows of the cluster; read-only.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keywords with defaults
         self,
         identity: Identity,
         *,
@@ -82,6 +84,7 @@ class Node:
         raft_state_bytes: int = 0,
         service: Service = TABLE,
         users: Users | None = None,
+        quarantine: Quarantine | None = None,
         timer: SliceTimer | None = None,
     ) -> None:
         info, settings = info or NodeInfo(), settings or NodeSettings()
@@ -161,6 +164,9 @@ class Node:
         self._is_leaving = False
         self._was_removed = False
         self._hopeless_at: int | None = None
+        self._unsaved_quarantine: Quarantine | None = None
+        if quarantine is not None:
+            self._enter_quarantine(quarantine, now)
 
     def status(self) -> NodeStatus:
         """Describes this node."""
@@ -201,6 +207,24 @@ class Node:
         """
         self._was_removed = True
 
+    def quarantine(self, cause: str, now: int) -> None:
+        """Stops using this node's state for anything but its own snapshots, also after restarts.
+
+        The node goes on voting and storing. Only the first call has an effect.
+
+        Args:
+            cause: see `Quarantine`.
+            now: the present time.
+        """
+        if self.overview.quarantine is None:
+            self._unsaved_quarantine = Quarantine(cause, self.overview.info.read_wall_clock_ms())
+            self._enter_quarantine(self._unsaved_quarantine, now)
+
+    def _enter_quarantine(self, quarantine: Quarantine, now: int) -> None:
+        self.overview.quarantine = quarantine
+        self.replica.become_caretaker()
+        self.gateway.withhold_data(QUARANTINED, now)
+
     def leave(self) -> None:
         """Prepares the end of this server.
 
@@ -224,6 +248,8 @@ class Node:
 
     def deadline(self, now: int) -> int | None:
         """Returns when to call `replica.wake` and `take_ready` next, at the latest."""
+        if self._unsaved_quarantine is not None:
+            return now
         due = earliest(self.replica.deadline(), self.gateway.deadline(now))
         if self._hopeless_at is None or self.gateway.is_idle:
             return due
@@ -260,7 +286,7 @@ class Node:
                 now,
                 can_submit=submits and self._has_leader and replica.has_room,
                 refusal=self._refusal(),
-                finishes_begun=self._was_removed and self.raft.leader is not None,
+                finishes_begun=self._was_removed and self._finishes_begun,
                 is_hopeless=self._is_hopeless(now),
             )
             if not (has_reads or replica.has_proposals or replica.has_outcomes):
@@ -272,13 +298,19 @@ class Node:
         self.meter.count_refusals(clients, now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
-        return NodeReady(replica.take_ready(now), clients)
+        quarantine, self._unsaved_quarantine = self._unsaved_quarantine, None
+        return NodeReady(replica.take_ready(now), clients, quarantine)
 
     @property
     def _has_leader(self) -> bool:
         """Whether operations can be proposed here or forwarded."""
         forwarding = self._raft_settings.forwarding
         return self.raft.is_leader or (forwarding and self.raft.leader is not None)
+
+    @property
+    def _finishes_begun(self) -> bool:
+        """Whether a removed node can still answer the commands that it has forwarded."""
+        return self.raft.leader is not None and self.overview.quarantine is None
 
     def _is_hopeless(self, now: int) -> bool:
         """Whether this server is ending and has had no leader for an election timeout."""
@@ -293,6 +325,8 @@ class Node:
         """Returns the answer to requests that this server cannot serve; None if it can."""
         if self._was_removed:
             return REMOVED
+        if self.overview.quarantine is not None:
+            return QUARANTINED
         if self._raft_settings.forwarding or self.raft.is_leader:
             return None
         return encode_not_leader(self.overview.leader_address)

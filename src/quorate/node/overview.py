@@ -21,6 +21,7 @@ from quorate.node.status import (
 )
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
+from quorate.storage.quarantine import Quarantine
 
 
 class NodeView(msgspec.Struct, frozen=True):
@@ -53,6 +54,7 @@ class Overview:
         info: see above.
         describe_archive: set by the runtime of a node that has one.
         list_refusals: set by the node.
+        quarantine: set by the node.
         findings: updated with each status.
     """
 
@@ -68,6 +70,7 @@ class Overview:
         self.info = info
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
+        self.quarantine: Quarantine | None = None
         self.findings = FindingTracker()
         self._replica = replica
         self._raft = replica.raft
@@ -191,6 +194,7 @@ class Overview:
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),
+            quarantine=self.quarantine,
             level=self._level.present,
             latest_level=self._level.offered,
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,

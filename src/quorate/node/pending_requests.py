@@ -333,7 +333,8 @@ class PendingRequests:
 
     def _read_ready(self, ticket: int) -> None:
         """Lets a read be answered as soon as its reply can be sent."""
-        pending = self._reads.pop(ticket, None)
+        # With a refusal it stays unanswered, and `expire` refuses it.
+        pending = self._reads.pop(ticket, None) if self._refusal is None else None
         if pending is None:
             return
         slot = pending.slot

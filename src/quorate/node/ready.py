@@ -7,6 +7,7 @@ from quorate.node.backup_jobs import BackupJob
 from quorate.node.connection import Slot
 from quorate.node.requests import Question
 from quorate.replica.ready import ReplicaReady
+from quorate.storage.quarantine import Quarantine
 
 
 class GatewayReady(msgspec.Struct):
@@ -42,7 +43,11 @@ class GatewayReady(msgspec.Struct):
 
 
 class NodeReady(msgspec.Struct, frozen=True):
-    """What the driver has to do, for other servers and the disk, and for clients."""
+    """What the driver has to do, for other servers and the disk, and for clients.
+
+    A `quarantine` has just begun, and has to be saved for the next start.
+    """
 
     replica: ReplicaReady
     clients: GatewayReady
+    quarantine: Quarantine | None = None

@@ -33,6 +33,9 @@ BEHIND_TOO_MUCH_WORK = encode_error(
     "it may be slow, and an earlier command of its pipeline has reached max-work-ms",
 )
 REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
+QUARANTINED = encode_error(
+    "NOTLEADER", "this node is quarantined, because it differs from the others: use another one"
+)
 READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
 _UNDONE = UNDONE.encode()
 _ABORTED = b"-EXECABORT " + _UNDONE

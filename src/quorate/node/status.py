@@ -6,6 +6,7 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.node.refusals import RefusalStatus
+from quorate.storage.quarantine import Quarantine
 
 EXPIRY_WARNING_DAYS = 30
 """How long before the end of a certificate the warnings begin."""
@@ -186,6 +187,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         max_memory: the cluster's limit on that; 0 for none.
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
+        quarantine: why it does not serve its data until it is healed; None if it may.
         findings: what is wrong; None from an earlier release.
     """
 
@@ -237,6 +239,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     max_memory: int = 0
     is_replaying: bool = False
     clock_ms: int = 0
+    quarantine: Quarantine | None = None
     findings: tuple[FindingStatus, ...] | None = None
 
 

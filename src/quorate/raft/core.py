@@ -60,7 +60,7 @@ class Raft(ServerState):
             comes out at this index, it never will be.
         """
         self._observe(now)
-        if not isinstance(self._role, Leader) or self._role.transfer is not None:
+        if not isinstance(self._role, Leader) or self._role.is_handing_over:
             return None
         entry = self._role.append(kind, now, data=data)
         if len(data) > self._large_entry_bytes:
@@ -141,6 +141,8 @@ class Raft(ServerState):
             proposal: the proposals.
             data: the answer, opaque; None if they were not and never will be executed.
         """
+        if self._is_caretaker and data is not None:
+            return  # like a lost message: the other server asks the next leader
         self._outbox.send(
             proposal.origin, ForwardAnswer(proposal.request_id, self.current_term, data)
         )
@@ -241,6 +243,20 @@ class Raft(ServerState):
     def allow_candidacy(self, *, is_allowed: bool) -> None:
         """Sets whether this server may stand for election. It votes and follows in any case."""
         self._may_stand = is_allowed
+
+    def become_caretaker(self) -> None:
+        """Lets this server lead only to pass its log on, because its state cannot be trusted.
+
+        It votes and follows as before. As the leader it accepts no proposal, sends no snapshot and
+        no result, and hands over as soon as another voter has its log. It stands for election only
+        after it has refused a vote because its log is longer: that log may be the only reachable
+        copy of a committed entry, and then no other server can win (§5.4.1).
+        """
+        self._is_caretaker = True
+        if isinstance(self._role, Leader):
+            self._role.is_caretaker = True
+        elif not isinstance(self._role, Follower):
+            self._become_follower()
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Takes in that the connection to a server was made or lost. Safety never depends on it.
@@ -431,7 +447,8 @@ class Raft(ServerState):
     # ------------------------------------------------------------------ elections (§5.2)
 
     def _stand_for_election(self) -> None:
-        if not self._may_stand or not self._may_lead():
+        is_needless = self._is_caretaker and not self._blocks_election
+        if is_needless or not self._may_stand or not self._may_lead():
             self._role = Follower(election_deadline=self._new_election_deadline())
             return
         if not self._settings.pre_vote:
@@ -470,6 +487,7 @@ class Raft(ServerState):
             time_ms=self._clock.time_ms(self._now, last_log_term=self.last_term),
             carrying=self._carrying,
         )
+        leader.is_caretaker, self._blocks_election = self._is_caretaker, False
         self._role = leader
         if self._settings.no_op:
             date = NO_DATE if leader.lacks_date and self._uses_dates else b""
@@ -507,8 +525,16 @@ class Raft(ServerState):
             # it, since that counts as hearing a leader.
             self._become_follower()
         self._votes.answer_pre_vote(sender, question, hears_a_leader=self._hears_a_leader())
-        if self._settings.spare_delay_us and self._should_stand_in_place_of(question):
+        if self._is_caretaker:
+            self._note_candidate(question)
+        elif self._settings.spare_delay_us and self._should_stand_in_place_of(question):
             self._stand_for_election()
+
+    def _note_candidate(self, request: PreVote | RequestVote) -> None:
+        if not self._log.is_up_to_date(
+            last_log_index=request.last_log_index, last_log_term=request.last_log_term
+        ):
+            self._blocks_election = True
 
     def _should_stand_in_place_of(self, question: PreVote) -> bool:
         """Whether two followers miss their leader, and the one that asks has the shorter log.
@@ -524,6 +550,7 @@ class Raft(ServerState):
         )
 
     def _receive_request_vote(self, sender: NodeId, request: RequestVote) -> None:
+        self._note_candidate(request)
         granted = self._votes.grants(sender, request)
         if granted:
             if not isinstance(self._role, Follower):  # a pre-candidate gives way
@@ -556,7 +583,8 @@ class Raft(ServerState):
             return
         if (request.term, request.id) < self._newest_request:
             return  # it is late: the leader has gone on leading since
-        self._campaign(is_transfer=True)
+        if not self._is_caretaker:
+            self._campaign(is_transfer=True)
 
     # ------------------------------------------------------------------ replication (§5.3)
 
@@ -587,6 +615,7 @@ class Raft(ServerState):
         if not isinstance(self._role, Follower) or self._role.leader != leader:
             self._become_follower(leader)
         assert isinstance(self._role, Follower)
+        self._blocks_election = False
         self._newest_request = max(self._newest_request, (self.current_term, request_id))
         self._role.heard_leader_at = self._now
         self._role.election_deadline = self._new_election_deadline()
@@ -632,7 +661,7 @@ class Raft(ServerState):
             return ChangeRefusal.TERM_NOT_COMMITTED
         if not self.configuration_is_committed:
             return ChangeRefusal.CHANGE_UNDER_WAY
-        if self._role.transfer is not None:
+        if self._role.is_handing_over:
             return ChangeRefusal.TRANSFER_UNDER_WAY
         return None
 

@@ -53,6 +53,7 @@ class Leader:
         progress: of each other member.
         transfer: leadership being handed over, if it is.
         lacks_date: whether cluster time has stood still, and no entry has told the date since.
+        is_caretaker: see `Raft.become_caretaker`.
     """
 
     def __init__(
@@ -82,6 +83,7 @@ class Leader:
         self._catching_up: dict[NodeId, CatchingUp] = {}
         self._meet_members(now)
         self.transfer: LeadershipTransfer | None = None
+        self.is_caretaker = False
 
     # ------------------------------------------------------------------ the log
 
@@ -185,14 +187,18 @@ class Leader:
         """Returns the able voter with the longest log; None if there is none.
 
         A voter that is far behind in applying its log comes last: it could not answer for a while.
+        So does one that has missed a transfer: it may be a caretaker.
         """
         able = [
             node
             for node, follower in self.followers(now).items()
             if self._configuration.is_voter(node) and follower.is_able
         ]
-        prompt = [node for node in able if not self._applies_late(self.progress[node])]
-        return max(prompt or able, key=self.match_index_of, default=None)
+        return max(able, key=self._rank_as_successor, default=None)
+
+    def _rank_as_successor(self, node: NodeId) -> tuple[int, bool, int]:
+        progress = self.progress[node]
+        return -progress.missed_transfers, not self._applies_late(progress), progress.match_index
 
     def _applies_late(self, progress: Progress) -> bool:
         """Whether the entries that a follower has yet to apply span an election timeout."""
@@ -207,6 +213,11 @@ class Leader:
 
     # ------------------------------------------------------------------ handing over (§3.10)
 
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether this leader accepts no proposals, because another server is to lead."""
+        return self.transfer is not None or self.is_caretaker
+
     def begin_transfer(self, to: NodeId, now: int) -> None:
         """Hands leadership over to another voter as soon as its log is as long as the leader's."""
         expires_at = now + self._settings.election_timeout_us
@@ -215,8 +226,11 @@ class Leader:
 
     def expire_transfer(self, now: int) -> None:
         """Goes on leading if the transfer has timed out."""
-        if self.transfer is not None and self.transfer.expires_at <= now:
+        transfer = self.transfer
+        if transfer is not None and transfer.expires_at <= now:
             self.transfer = None
+            if transfer.is_sent and transfer.to in self.progress:
+                self.progress[transfer.to].missed_transfers += 1
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         """Repeats requests that a link has lost, and waits for no successor that is cut off."""
@@ -248,6 +262,13 @@ class Leader:
         request = TimeoutNow(self._outbox.take_id(), self._persistence.current_term)
         self._outbox.send(to, request)
 
+    def _begin_transfer_of_caretaker(self, now: int) -> None:
+        self._spares.end_period()
+        to = self.successor(now)
+        # A new leader takes all followers for able, also one that will never answer.
+        if to is not None and self.match_index_of(to) == self._persistence.log.last_index:
+            self.begin_transfer(to, now)
+
     def _advance_transfer(self) -> None:
         transfer, last_index = self.transfer, self._persistence.log.last_index
         if transfer is None or transfer.is_sent:
@@ -261,7 +282,7 @@ class Leader:
     @property
     def has_to_send(self) -> bool:
         """Whether `send_pending` may send anything, apart from timers, or reads wait."""
-        if self.reads.wait or self.transfer is not None or self._catching_up or self._wanted_index:
+        if self.reads.wait or self.is_handing_over or self._catching_up or self._wanted_index:
             return True
         return any(self._is_to_send_to(peer, progress) for peer, progress in self.progress.items())
 
@@ -277,6 +298,8 @@ class Leader:
 
     def send_pending(self, commit_index: int, now: int) -> None:
         """Sends each follower the entries that it lacks, as its window allows, or a heartbeat."""
+        if self.is_caretaker and self.transfer is None:
+            self._begin_transfer_of_caretaker(now)
         self._advance_transfer()
         self._spares.expire(commit_index, now)
         for peer, progress in self.progress.items():
@@ -369,7 +392,7 @@ class Leader:
     def _send_chunk(self, peer: NodeId, progress: Progress, now: int) -> None:
         """Sends the next piece of a snapshot, if there is one and no piece is on its way."""
         newest, size = self._persistence.log.snapshot, self._persistence.snapshot_size
-        if size == 0 or newest.index < progress.needed_index:
+        if size == 0 or newest.index < progress.needed_index or self.is_caretaker:
             progress.transfer = None
             return
         transfer = progress.transfer

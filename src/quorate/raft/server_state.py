@@ -82,6 +82,8 @@ class ServerState:
         self._patient_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
+        self._is_caretaker = False
+        self._blocks_election = False  # by a longer log, since this server last heard a leader
         self._delivery = Delivery(
             self._log,
             max_bytes=settings.max_committed_bytes,

@@ -280,6 +280,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Sets whether this server may stand for election."""
         self._raft.allow_candidacy(is_allowed=is_allowed)
 
+    def become_caretaker(self) -> None:
+        """Keeps this server's state from the others; see `Raft.become_caretaker`."""
+        self._raft.become_caretaker()
+
     def change_configuration(self, configuration: Configuration, now: int) -> ChangeRefusal | None:
         """Changes the members of the cluster, if this server leads; returns why not."""
         outcome = self._raft.change_configuration(configuration, now)

@@ -29,6 +29,7 @@ from quorate.runtime.clients import Clients
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.leadership_log import LeadershipLog
 from quorate.runtime.node_tls import NodeTls
+from quorate.storage.quarantine import Quarantine
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 from quorate.wire.resp_client import ReceivedReply
@@ -97,6 +98,7 @@ class Driver:
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
+        save_quarantine: marks the data directory.
         tls: for commands that are passed on to other members.
     """
 
@@ -111,6 +113,7 @@ class Driver:
         backups: BackupWorker | None = None,
         on_failure: Callable[[Exception], None] | None = None,
         save_users: Callable[[Users], None] | None = None,
+        save_quarantine: Callable[[Quarantine], None] | None = None,
         tls: NodeTls | None = None,
     ) -> None:
         self._node = node
@@ -123,6 +126,7 @@ class Driver:
         self._backups = backups
         self._on_failure = on_failure
         self._save_users = save_users
+        self._save_quarantine = save_quarantine
         self._tls = tls
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
@@ -358,6 +362,8 @@ class Driver:
         has_more = True
         while has_more:
             ready = self._node.take_ready(monotonic_us(), submits=submits)
+            if ready.quarantine is not None and self._save_quarantine is not None:
+                self._save_quarantine(ready.quarantine)
             self._send_messages(ready.replica.messages)
             replies += len(ready.clients.replies)
             if ready.clients.users is not None and self._save_users is not None:

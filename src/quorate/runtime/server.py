@@ -285,6 +285,7 @@ async def _run(
         raft_state_bytes=store.raft_state_bytes,
         info=info,
         users=store.users,
+        quarantine=store.quarantine,
         timer=SliceClock(),
     )
     del durable  # or its entries would stay in memory after a snapshot has replaced them
@@ -306,6 +307,7 @@ async def _run(
         snapshots=snapshot_worker,
         backups=BackupWorker(store, loop),
         save_users=store.remember_users,
+        save_quarantine=store.mark_quarantined,
         tls=tls,
     )
     archiver = None if config.archive is None else Archiver(config.archive, node, store)

@@ -15,6 +15,7 @@ from quorate.raft.ready import DurableState, LogWrite
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFullError, IdentityError, OutdatedDataError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
+from quorate.storage.quarantine import Quarantine, load_quarantine, save_quarantine
 from quorate.storage.restart import Restart, open_log
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
 from quorate.storage.snapshots import Snapshots, named_snapshots
@@ -34,6 +35,7 @@ class Store:
         snapshots: the snapshots.
         warnings: what an operator should know about the state in which the data were found.
         users: those that the node has saved last, if any.
+        quarantine: the mark of the directory, if it has one.
     """
 
     def __init__(
@@ -50,6 +52,7 @@ class Store:
         self._recovered: DurableState | None = restart.state
         self._disk = disk
         self._log = log
+        self.quarantine = load_quarantine(disk)
         self.users: Users | None = None
         try:
             self.users = load_users(disk)
@@ -175,6 +178,11 @@ class Store:
         """Stores the users for the next start."""
         save_users(self._disk, users)
         self.users = users
+
+    def mark_quarantined(self, quarantine: Quarantine) -> None:
+        """Marks the directory, so that a node which starts on it does not serve its data."""
+        save_quarantine(self._disk, quarantine)
+        self.quarantine = quarantine
 
     def mark_outdated(self) -> NoReturn:
         """Marks the directory as outdated, so that no node starts on it again.

@@ -1,0 +1,42 @@
+"""The mark of a data directory whose data differs from that of a majority.
+
+It is a JSON file of its own, which earlier releases leave alone. Its existence is what counts: a
+damaged file is a mark too.
+"""
+
+import msgspec
+
+from quorate.codec.errors import DECODER_ERRORS
+from quorate.storage.disk import Disk, replace_file
+
+FILE_NAME = "quarantine.json"
+
+
+class Quarantine(msgspec.Struct, frozen=True):
+    """Why a node does not serve its data.
+
+    Attributes:
+        cause: a clause such as "its data differs from that of nodes 1 and 3 at index 812".
+        since_ms: what the machine's clock showed then, in milliseconds since 1970; 0 if unknown.
+    """
+
+    cause: str
+    since_ms: int = 0
+
+
+def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
+    """Marks the directory, durably."""
+    replace_file(disk, FILE_NAME, msgspec.json.encode(quarantine))
+
+
+def load_quarantine(disk: Disk) -> Quarantine | None:
+    """Returns the mark of the directory; None if it has none."""
+    if FILE_NAME not in disk.names():
+        return None
+    file = disk.open(FILE_NAME)
+    content = file.read_all()
+    file.close()
+    try:
+        return msgspec.json.decode(content, type=Quarantine)
+    except DECODER_ERRORS:
+        return Quarantine("its data differs from that of a majority")
