@@ -6,8 +6,8 @@ import pytest
 
 from quorate.cli.formatting import format_bytes, format_share
 from quorate.cli.status import NodeReport, advice_on_level, describe_builds, print_tables
+from quorate.node.durations import format_duration
 from quorate.node.status import SnapshotProgress
-from quorate.runtime.durations import format_duration
 
 REPORTS = [
     NodeReport(

@@ -27,11 +27,11 @@ from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import format_bytes
 from quorate.cli.shell_text import escape
+from quorate.node.durations import format_duration
 from quorate.runtime.access import Access
 from quorate.runtime.ask import NoAnswerError
 from quorate.runtime.bench.load import Load
 from quorate.runtime.bench.stopwatch import Stopwatch
-from quorate.runtime.durations import format_duration
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _OTHER_FILES = 64

@@ -19,10 +19,10 @@ from quorate.cli.formatting import (
 )
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
+from quorate.node.durations import format_duration
 from quorate.node.status import ArchiveStatus, CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
-from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import format_expiry
 from quorate.wire.announcement import LEVELS
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from quorate.node.exposition import Samples, family_lines
-from quorate.node.findings.catalogue import FINDINGS, findings_of
+from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.meter import Meter
 from quorate.node.overview import NodeView
 from quorate.node.status import MemberStatus, NodeInfo, NodeStatus, Statistics
@@ -77,7 +77,7 @@ def _expiries(status: NodeStatus) -> Samples:
 
 
 def _findings(status: NodeStatus) -> Samples:
-    present = {each.name for each in findings_of(status)}
+    present = {each.name for each in status.findings or ()}
     return {(each.name, each.severity): each.name in present for each in FINDINGS}
 
 

@@ -5,11 +5,11 @@ import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
+from quorate.node.durations import format_duration
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.refusals import describe_refusals
 from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
-from quorate.runtime.durations import format_duration
 from quorate.runtime.expiry import expiry_warnings
 from quorate.runtime.own_addresses import unreachable_reason
 

@@ -17,12 +17,18 @@ FINDINGS = tuple(
 
 
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
-    """Returns what a node reports; for an earlier release, what its one status shows for sure."""
-    if status.findings is not None:
-        return status.findings
-    return tuple(
+    """Returns what a node reports, and what its one status shows for sure.
+
+    That adds evident findings whose delay is not over, and those of a node of an earlier release.
+    """
+    reported = status.findings or ()
+    known = {(each.name, each.subject) for each in reported}
+    return reported + tuple(
         finding.describe(occurrence, age_ms=0)
         for finding in FINDINGS
-        if not finding.delay_s
+        if finding.is_evident or status.findings is None
         for occurrence in finding.detect(status)
+        if (finding.is_evident or not finding.delay_of(occurrence))
+        and occurrence.progress is None
+        and (finding.name, occurrence.subject) not in known
     )

@@ -9,6 +9,13 @@ Severity = Literal["notice", "warning", "critical"]
 """`critical`: clients fail or data is at risk. `warning`: act today. `notice`: act some day."""
 
 
+class Progress(NamedTuple):
+    """Two positions, such as indices. A case is as old as the oldest goal that is not reached."""
+
+    reached: int
+    goal: int
+
+
 class Occurrence(NamedTuple):
     """One case of a finding.
 
@@ -18,11 +25,15 @@ class Occurrence(NamedTuple):
         subject: tells several cases on one node apart, such as a member or a file. It stays the
             same while the case lasts.
         action: replaces the finding's own, if this case allows a more exact one.
+        delay_s: replaces the finding's own.
+        progress: for a case that every busy node shows, and that is wrong only if it lasts.
     """
 
     cause: str
     subject: str = ""
     action: str = ""
+    delay_s: int | None = None
+    progress: Progress | None = None
 
 
 Detector = Callable[[NodeStatus], Iterable[Occurrence]]
@@ -32,12 +43,14 @@ class Finding(NamedTuple):
     """Something that can be wrong.
 
     Attributes:
-        name: in status, log and metrics. It never changes.
+        name: in status, log and metrics. It never changes, and its alert is named after it.
         severity: see `Severity`.
-        cause: what it means, for the manual and the alert.
+        cause: what it means, for the manual, the alert and `/readyz`.
         action: what to do.
         detect: returns the cases that a status shows.
         delay_s: how long a case has to last before it is reported.
+        is_evident: whether one status shows it for sure, so that the delay only keeps log and
+            metrics quiet during a restart or an election. An operator who asks is told at once.
         prevents_serving: whether clients should use another node; `/readyz` then fails.
         prevents_restart: whether the node might not come back if it were stopped.
         prevents_failover: whether the cluster cannot rely on the node while another is stopped.
@@ -49,9 +62,14 @@ class Finding(NamedTuple):
     action: str
     detect: Detector
     delay_s: int
+    is_evident: bool
     prevents_serving: bool
     prevents_restart: bool
     prevents_failover: bool
+
+    def delay_of(self, occurrence: Occurrence) -> int:
+        """Returns how many seconds a case has to last before it is reported."""
+        return self.delay_s if occurrence.delay_s is None else occurrence.delay_s
 
     def describe(self, occurrence: Occurrence, *, age_ms: int) -> FindingStatus:
         """Returns one case as a status shows it."""
@@ -82,6 +100,7 @@ class Family:
         cause: str,
         action: str,
         delay_s: int = 0,
+        is_evident: bool = False,
         prevents_serving: bool = False,
         prevents_restart: bool = False,
         prevents_failover: bool = False,
@@ -89,8 +108,8 @@ class Family:
         """Defines a finding by the function below; the arguments are those of `Finding`."""
 
         def define(detect: Detector) -> Detector:
-            effects = (prevents_serving, prevents_restart, prevents_failover)
-            self.findings.append(Finding(name, severity, cause, action, detect, delay_s, *effects))
+            traits = (delay_s, is_evident, prevents_serving, prevents_restart, prevents_failover)
+            self.findings.append(Finding(name, severity, cause, action, detect, *traits))
             return detect
 
         return define

@@ -4,12 +4,20 @@ from collections import deque
 from typing import NamedTuple
 
 from quorate.node.findings.catalogue import FINDINGS
+from quorate.node.findings.definition import Progress
 from quorate.node.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256
 """A driver that logs none, such as the simulator's, keeps only the latest."""
+MAX_ENDS = 3
+"""A case flaps if it ends more often, each time within `CALM_US` of the last."""
+CALM_US = 300_000_000
+"""The end of a case that flaps counts only after this time, so that the log is not flooded."""
+MAX_GOALS = 3600
+"""How many goals of one case are kept; one is added in `_GOAL_PERIOD_US` at most."""
+_GOAL_PERIOD_US = 500_000
 
-_Case = tuple[str, str]
+_Key = tuple[str, str]
 """The name of a finding, and the subject."""
 
 
@@ -20,36 +28,81 @@ class FindingChange(NamedTuple):
     has_ended: bool
 
 
+class _Case:
+    """Measures how long a case has lasted; with `Progress`, how old its oldest open goal is."""
+
+    def __init__(self, now: int) -> None:
+        self._began_at = now
+        self._goals: deque[tuple[int, int]] = deque()
+
+    def measure_age_us(self, progress: Progress | None, now: int) -> int:
+        if progress is not None:
+            goals = self._goals
+            while goals and goals[0][0] <= progress.reached:
+                goals.popleft()
+            if not goals or (
+                progress.goal > goals[-1][0]
+                and now >= goals[-1][1] + _GOAL_PERIOD_US
+                and len(goals) < MAX_GOALS
+            ):
+                goals.append((progress.goal, now))
+            self._began_at = goals[0][1]
+        return now - self._began_at
+
+
+class _Ends(NamedTuple):
+    """How often a case has ended without a calm time between."""
+
+    times: int
+    last_at: int
+
+
 class FindingTracker:
     """The findings of one node."""
 
     def __init__(self) -> None:
-        self._began_at: dict[_Case, int] = {}
-        self._reported: dict[_Case, FindingStatus] = {}
+        self._cases: dict[_Key, _Case] = {}
+        self._reported: dict[_Key, FindingStatus] = {}
+        self._open: dict[_Key, FindingStatus] = {}  # according to the changes
+        self._ends: dict[_Key, _Ends] = {}
         self._changes: deque[FindingChange] = deque(maxlen=MAX_UNREAD_CHANGES)
 
     def update(self, status: NodeStatus, now: int) -> tuple[FindingStatus, ...]:
         """Returns the findings that this status shows, and that have lasted for their delay."""
-        began_at: dict[_Case, int] = {}
-        reported: dict[_Case, FindingStatus] = {}
+        cases: dict[_Key, _Case] = {}
+        reported: dict[_Key, FindingStatus] = {}
         for finding in FINDINGS:
             for occurrence in finding.detect(status):
-                case = (finding.name, occurrence.subject)
-                began_at[case] = self._began_at.get(case, now)
-                age_ms = (now - began_at[case]) // 1000
-                if age_ms >= finding.delay_s * 1000:
-                    reported[case] = finding.describe(occurrence, age_ms=age_ms)
-        for case, ended in self._reported.items():
-            if case not in reported:
-                self._changes.append(FindingChange(ended, has_ended=True))
-        for case, begun in reported.items():
-            if case not in self._reported:
-                self._changes.append(FindingChange(begun, has_ended=False))
-        self._began_at, self._reported = began_at, reported
+                key = (finding.name, occurrence.subject)
+                cases[key] = self._cases.get(key) or _Case(now)
+                age_ms = cases[key].measure_age_us(occurrence.progress, now) // 1000
+                if age_ms >= finding.delay_of(occurrence) * 1000:
+                    reported[key] = finding.describe(occurrence, age_ms=age_ms)
+        self._note_changes(reported, now)
+        self._cases, self._reported = cases, reported
         return tuple(reported.values())
 
+    def _note_changes(self, reported: dict[_Key, FindingStatus], now: int) -> None:
+        self._ends = {
+            key: ends
+            for key, ends in self._ends.items()
+            if now < ends.last_at + CALM_US or (key in self._reported and ends.times > MAX_ENDS)
+        }
+        for key in self._reported.keys() - reported.keys():
+            self._ends[key] = _Ends(self._count_ends(key) + 1, now)
+        for key in list(self._open):
+            if key not in reported and self._count_ends(key) <= MAX_ENDS:
+                self._changes.append(FindingChange(self._open.pop(key), has_ended=True))
+        for key, finding in reported.items():
+            if key not in self._open:
+                self._changes.append(FindingChange(finding, has_ended=False))
+            self._open[key] = finding
+
+    def _count_ends(self, key: _Key) -> int:
+        return self._ends[key].times if key in self._ends else 0
+
     def take_changes(self) -> list[FindingChange]:
-        """Returns the changes since the last call, oldest first."""
+        """Returns the changes since the last call, oldest first; few of a case that flaps."""
         changes = list(self._changes)
         self._changes.clear()
         return changes
