@@ -132,6 +132,8 @@ def test_the_status_of_each_node(cluster):
             "client_address": f"client:{server.me}",
             "peer_address": f"peer:{server.me}",
             "cluster_id": "cluster",
+            "cluster_identity": "",
+            "predecessors": [],
             "data_id": "",
             "pid": 4000 + server.me,
             "connections": 2 if server in (leader, first) else 1,  # the asking client counts

@@ -123,6 +123,7 @@ class Node:
         self.overview = Overview(
             self.replica, self.level, info, election_timeout_us=election_timeout_us
         )
+        self.overview.read_origin = lambda: identity.origin
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
         self.overview.list_refusals = self.meter.refusals.list_recent

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.clerk.addresses import parse_address
+from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures, Query
 from quorate.kv.replies import Reply
@@ -54,6 +55,7 @@ class Overview:
         info: see above.
         describe_archive: set by the runtime of a node that has one.
         list_refusals: set by the node.
+        read_origin: set by the node; returns the cluster's origin once that is final.
         quarantine: set by the node.
         findings: updated with each status.
     """
@@ -71,6 +73,7 @@ class Overview:
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
         self.quarantine: Quarantine | None = None
+        self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
         self.findings = FindingTracker()
         self._replica = replica
         self._raft = replica.raft
@@ -176,6 +179,8 @@ class Overview:
             client_address=info.client_address,
             peer_address=info.peer_address,
             cluster_id=info.cluster_id,
+            cluster_identity=self.read_origin().identity,
+            predecessors=self.read_origin().predecessors,
             data_id=info.data_id,
             pid=info.pid,
             connections=connections,

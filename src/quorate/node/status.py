@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from quorate.codec.origin import Predecessor
 from quorate.node.refusals import RefusalStatus
 from quorate.storage.quarantine import Quarantine
 
@@ -188,6 +189,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
         quarantine: why it does not serve its data until it is healed; None if it may.
+        cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
+            is, and in a cluster of an earlier release before level 7.
+        predecessors: the clusters that this one was restored or recovered from, newest first.
         findings: what is wrong; None from an earlier release.
     """
 
@@ -240,6 +244,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     is_replaying: bool = False
     clock_ms: int = 0
     quarantine: Quarantine | None = None
+    cluster_identity: str = ""
+    predecessors: tuple[Predecessor, ...] = ()
     findings: tuple[FindingStatus, ...] | None = None
 
 

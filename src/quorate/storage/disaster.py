@@ -21,6 +21,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from quorate.codec.origin import new_origin
 from quorate.raft.configuration import MAX_REMOVED, Configuration, Member, NodeId
 from quorate.raft.ready import DurableState
 from quorate.storage.disk import Disk
@@ -110,6 +111,9 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member) -> Identity
             members=(member,),
             boot=identity.boot,
             foundation=foundation,
+            origin=new_origin(
+                {member.id: member.data_id}, identity.origin.lineage(identity.cluster_id)
+            ),
         )
         save_identity(disk, identity)
     else:

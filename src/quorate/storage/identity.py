@@ -12,6 +12,7 @@ import msgspec
 
 from quorate.codec import crc32c
 from quorate.codec.errors import DECODER_ERRORS
+from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.storage.disk import Disk, replace_file
 from quorate.storage.errors import CorruptionError, NoDataError, UnsupportedFormatError
@@ -51,6 +52,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         peer_data_ids: the latest known `data_id` of each peer, among the members that the cluster
             was started with.
         foundation: how the cluster was made from the data of another one, if it was.
+        origin: of the cluster. It can be replaced while the log is empty, or while it has no
+            identity.
         is_outdated: whether this is a backup, or other nodes have reported that it is not the
             latest directory of its node. No node may run on it then.
     """
@@ -62,6 +65,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     boot: int = 0
     peer_data_ids: dict[NodeId, str] = {}
     foundation: Foundation | None = None
+    origin: Origin = NO_ORIGIN
     is_outdated: bool = False
     format_version: int = FORMAT_VERSION
 

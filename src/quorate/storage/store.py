@@ -9,6 +9,7 @@ from typing import NoReturn, Self
 import msgspec
 
 from quorate.codec.errors import DecodeError
+from quorate.codec.origin import Origin
 from quorate.kv.users import Users
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.ready import DurableState, LogWrite
@@ -173,6 +174,12 @@ class Store:
         if identity is not self.identity:
             save_identity(self._disk, identity)
             self.identity = identity
+
+    def remember_origin(self, origin: Origin) -> None:
+        """Stores the origin of the cluster durably."""
+        identity = msgspec.structs.replace(self.identity, origin=origin)
+        save_identity(self._disk, identity)
+        self.identity = identity
 
     def remember_users(self, users: Users) -> None:
         """Stores the users for the next start."""

@@ -1,0 +1,67 @@
+"""Where a cluster's history comes from: its identity, its founders and its predecessors.
+
+The operator chooses a cluster's id, and may use it twice. The *identity* is a hash of the random
+ids of the data directories that founded the cluster. So the founders compute it without a leader,
+and no other founding has it. `node.founding` tells how a node gets its origin.
+"""
+
+import hashlib
+from collections.abc import Mapping
+from typing import Annotated
+
+import msgspec
+
+from quorate.raft.configuration import MAX_MEMBERS, NodeId
+
+MAX_PREDECESSORS = 8
+"""Older ones are forgotten."""
+
+_Text = Annotated[str, msgspec.Meta(max_length=256)]
+
+
+class Predecessor(msgspec.Struct, frozen=True):
+    """A cluster that another was restored or recovered from; `identity` is empty if it had none."""
+
+    cluster_id: _Text
+    identity: _Text
+
+
+class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The origin of a cluster, as `identity.json` and `Hello` hold it.
+
+    Attributes:
+        identity: 32 hexadecimal digits. Empty if it is not known, or if a node of an earlier
+            release has founded the cluster and it does not have level 7 yet.
+        founders: the data id of each node that the founding names. Empty if the cluster got its
+            identity with level 7.
+        predecessors: the clusters that it was restored or recovered from, newest first.
+    """
+
+    identity: _Text = ""
+    founders: Annotated[dict[NodeId, _Text], msgspec.Meta(max_length=MAX_MEMBERS)] = {}
+    predecessors: Annotated[tuple[Predecessor, ...], msgspec.Meta(max_length=MAX_PREDECESSORS)] = ()
+
+    def lineage(self, cluster_id: str) -> tuple[Predecessor, ...]:
+        """Returns the predecessors of a cluster that is made from this one, which has this id."""
+        return (Predecessor(cluster_id, self.identity), *self.predecessors)[:MAX_PREDECESSORS]
+
+
+NO_ORIGIN = Origin()
+
+
+def new_origin(
+    founders: Mapping[NodeId, str], predecessors: tuple[Predecessor, ...] = ()
+) -> Origin:
+    """Returns the origin of a new cluster.
+
+    Args:
+        founders: the data id of each node that founds it.
+        predecessors: the `lineage` of the cluster with the data of which it begins.
+    """
+    ordered = dict(sorted(founders.items()))
+    return Origin(identity=identity_from(ordered), founders=ordered, predecessors=predecessors)
+
+
+def identity_from(facts: object) -> str:
+    """Returns the identity for values that no other cluster has. The result never changes."""
+    return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()[:32]
