@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from tests.cli import fake_servers
 
-from quorate.node.status import LinkStatus
+from quorate.node.status import DiskStatus, LinkStatus
 from quorate.runtime.explanation import explanation
 
 
@@ -66,6 +66,10 @@ def no_link(to, trouble, *, is_refused=False):
 LINK_TO_1 = (LinkStatus(1, is_up=True, is_refused=False, trouble=""),)
 CUT = no_link(3, "127.0.0.1:8003: Connection refused")
 REFUSED = no_link(2, "node 2 has lost its data", is_refused=True)
+REFUSED_LINE = (
+    "warning: node 1: cannot reach node 2 (node 2 has lost its data): do what the refusal"
+)
+NO_SPARE = "warning: node 1: only 2 of the 3 voters answer, and the cluster stops if one more"
 STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
 
 
@@ -96,8 +100,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "voter 2 takes 251 ms to answer, more than half an election timeout (500 ms)",
-                "  use a faster connection, or a longer --election-timeout-ms on all nodes",
+                "warning: node 1: voter 2 takes 251 ms to answer, more than half an election timeo",
             ],
             id="slow answers",
         ),
@@ -106,9 +109,12 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "voter 3 has not answered the leader for 90 s",
-                "  127.0.0.1:8003: Connection refused",
-                "  start it, or check the network; if it is lost for ever, run `quorate member r",
+                (
+                    "warning: node 1: voter 3 has not answered the leader for 90 s (127.0.0.1:8003: "
+                    "Connection refused): start it, or check the network; if it is lost for ever, run "
+                    "`quorate member remove 3` [follower-silent]"
+                ),
+                NO_SPARE,
             ],
             id="one is down",
         ),
@@ -117,8 +123,9 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "voter 2 has not answered the leader for 3 s",
-                "  node 2 has lost its data",
+                "critical: node 2: no leader is heard",
+                REFUSED_LINE,
+                NO_SPARE,
             ],
             id="one is refused",
         ),
@@ -127,9 +134,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "voter 3 has not answered the leader for 3 s",
-                "  not a quorate server, it sent b'refused: it refuses'",
-                "  start it, or check the network",
+                "warning: node 1: voter 3 has not answered the leader for 3 s (not a quorate",
+                NO_SPARE,
             ],
             id="the word refused in an answer",
         ),
@@ -138,22 +144,28 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
-                "voter 3 has not answered the leader for 3 s",
-                "  127.0.0.1:8003: Connection refused",
-                "  it is running: check the network between node 1 and node 3",
+                "critical: node 3: no leader is heard",
+                "warning: node 1: voter 3 has not answered the leader for 3 s (127.0.0.1:8003: ",
+                NO_SPARE,
+                "node 3 is running: check the network between node 1 and node 3",
             ],
             id="one answers here, but not the leader",
         ),
         pytest.param(
             [leader(in_touch(2), in_touch(3), last_index=14), status(2), status(3)],
             True,
+            ["node 1 leads term 5: nothing is wrong"],
+            id="under load",
+        ),
+        pytest.param(
+            [leader(in_touch(2), in_touch(3), last_index=5000, commit_index=5000)],
+            True,
             [
                 "node 1 leads term 5",
-                "not committed yet: 4 entries of its log",
-                "voter 2 is 4 entries behind, and catching up",
-                "voter 3 is 4 entries behind",
+                "node 2 is far behind, and catching up",
+                "node 3 is far behind",
             ],
-            id="behind",
+            id="far behind a leader of an earlier release",
         ),
         pytest.param(
             [leader(silent(2, silent_ms=600), silent(3, silent_ms=600))],
@@ -164,6 +176,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
                 "voter 2 at 127.0.0.1:7002 cannot be reached: start it",
                 "voter 3 at 127.0.0.1:7003 cannot be reached",
                 "if a majority of the voters is lost for ever, `quorate recover`",
+                "warning: node 1: voter 2 has not answered",
+                "warning: node 1: voter 3 has not answered",
             ],
             id="a leader without a majority",
         ),
@@ -173,8 +187,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "there is no leader",
                 "node 2 cannot lead: its log ends with entry 7 of term 5, the log of node 1",
-                "node 3 cannot lead: its snapshot is lost",
                 "3 of the 3 voters answer: they may be electing a leader, so",
+                "critical: node 3: its snapshot is lost",
             ],
             id="some cannot lead",
         ),
@@ -184,8 +198,9 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "there is no leader",
                 "2 of the 3 voters answer, but none of them reaches a majority: check the network",
-                "node 1 cannot reach node 2, which answers this machine",
-                "node 2 cannot reach node 1, which answers this machine",
+                REFUSED_LINE,
+                "warning: nodes 1, 2: cannot reach node 3 (127.0.0.1:8003: Connection refused)",
+                "warning: node 2: cannot reach node 1 (lost)",
             ],
             id="no majority between the nodes",
         ),
@@ -195,7 +210,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "there is no leader",
                 "2 of the 3 voters answer",
-                "node 1 cannot reach node 2, which answers this machine: node 2 has lost its data",
+                REFUSED_LINE,
             ],
             id="refused, but not known to be wiped",
         ),
@@ -211,6 +226,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
                 "node 2 at 127.0.0.1:9999 has lost its data and does not count as a voter: sta",
                 "  if that directory is lost, wait until there is a leader, then run `quorate me",
                 "2 of the 3 voters answer: they may be electing a leader, so",
+                "warning: nodes 1, 3: cannot reach node 2",
             ],
             id="wiped",
         ),
@@ -227,6 +243,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
                 "node 2 at 127.0.0.1:7002 has lost its data and does not count as a voter: sta",
                 "voter 3 at 127.0.0.1:7003 cannot be reached",
                 "if a majority of the voters is lost for ever, `quorate recover`",
+                REFUSED_LINE,
             ],
             id="wiped when there is no majority without it",
         ),
@@ -247,6 +264,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
                 "node 2 at 127.0.0.1:7002 has lost its data",
                 "node 3 at 127.0.0.1:7003 has lost its data",
                 "if a majority of the voters is lost for ever, `quorate recover`",
+                "warning: node 1: voter 3 has not answered",
+                REFUSED_LINE,
             ],
             id="all others are wiped",
         ),
@@ -292,6 +311,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5",
+                "warning: node 1: the cluster has only two voters, and stops if either fails",
                 "node 1 at 127.0.0.1:9999 is no longer a member: stop it",
                 "node 4 at 127.0.0.1:7004 is no longer a member: stop it",
                 "node 5 at 127.0.0.1:7005 is not a member yet: run `quorate member add 127.0",
@@ -303,7 +323,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             [
                 "node 1 leads term 5, according to node 2",
-                "node 2 cannot reach node 3: 127.0.0.1:8003",
+                "warning: node 2: cannot reach node 3 (127.0.0.1:8003",
             ],
             id="the leader is out of reach",
         ),
@@ -313,11 +333,12 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "no leader is known to node 2",
                 "1 of the 3 voters answer, and 1 more run: they may be electing a leader",
+                "warning: node 2: cannot reach node 3",
             ],
             id="an election out of reach",
         ),
         pytest.param(
-            [status(1, "leader", term=4), status(2, leader=3, term=5)],
+            [leader(in_touch(2), in_touch(3), term=4), status(2, leader=3, term=5)],
             True,
             ["node 3 leads term 5, according to node 2"],
             id="an old leader, and a new one out of reach",
@@ -350,7 +371,7 @@ def test_only_a_learner_answers():
     lines, serves = explanation([status(4, members=members, links=links)])
     assert serves is False
     known, answers = lines
-    assert known == "no leader is known to node 4"
+    assert known == "no leader is known to node 4 [no-leader]"
     assert answers.startswith("0 of the 3 voters answer, and 3 more run: they may be electing")
 
 
@@ -380,8 +401,8 @@ def test_a_node_that_listens_on_loopback():
     )
     lines, _ = explanation([hidden])
     assert lines[-1].startswith(
-        "no other machine reaches node 1 at m1:1 and m1:2: it listens only on 127.0.1.1:1 and "
-        "127.0.1.1:2, inside its machine; if its machine's /etc/hosts leads the name there"
+        "warning: node 1: no other machine reaches node 1 at m1:1 and m1:2: it listens only on "
+        "127.0.1.1:1 and 127.0.1.1:2, inside its machine: if its machine's /etc/hosts leads"
     )
     reached = msgspec.structs.replace(hidden, peer_sockets=("192.0.2.1:1",), client_sockets=())
     assert "no other machine" not in explanation([reached])[0][-1]
@@ -403,3 +424,20 @@ def test_a_limit_on_memory_that_does_not_protect_a_node(changes, text):
     lines, serves = explanation([leader(in_touch(2), in_touch(3), **fields)])
     assert serves
     assert text in lines[-1]
+
+
+def test_equal_findings_share_a_line_and_the_worst_comes_first():
+    full = {"leader": 1, "data_bytes": 95, "max_memory": 100}
+    statuses = [leader(in_touch(2), in_touch(3), **full), status(2, **full)]
+    lines, serves = explanation([*statuses, status(3, snapshot_has_failed=True, **full)])
+    assert serves
+    assert [(line.split(": ")[:2], line.rpartition(" ")[2]) for line in lines[1:]] == [
+        (["critical", "node 3"], "[snapshot-failed]"),
+        (["warning", "nodes 1, 2, 3"], "[near-maxmemory]"),
+    ]
+
+
+def test_a_cluster_does_not_serve_if_none_of_its_nodes_does():
+    lines, serves = explanation([leader(disk=DiskStatus(log_wait_ms=9000))])
+    assert not serves
+    assert lines[1].endswith("[disk-hangs]")

@@ -122,7 +122,6 @@ def report(node, level, latest_level, last_applied=5):
     )
 
 
-RAISE = "The cluster has level 1. To use what level 2 adds, run `quorate member raise-level`."
 PREVIEW = (
     "The cluster has level 6. To use what level 7 adds, start node 2 with this release and "
     "--preview-level, then run `quorate member raise-level`."
@@ -136,8 +135,7 @@ INSTALL = (
 @pytest.mark.parametrize(
     ("reports", "advice"),
     [
-        ([report(1, 1, 2), report(2, 1, 2)], RAISE),
-        ([report(1, 1, 2), NodeReport(client_address="gone", reachable=False)], RAISE),
+        ([report(1, 1, 2), report(2, 1, 2)], None),
         ([report(1, 1, 2), report(2, 1, 1), report(3, None, None)], INSTALL),
         ([report(1, 2, 2), report(2, 1, 2)], None),
         ([report(1, 1, 1), report(2, 1, 1)], None),

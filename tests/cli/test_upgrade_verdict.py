@@ -9,7 +9,7 @@ from tests.node.cluster import Cluster as Nodes
 from quorate.cli.errors import CommandFailure
 from quorate.cli.survey import Survey
 from quorate.cli.upgrade_verdict import Release, judge
-from quorate.node.status import LinkStatus, SnapshotProgress
+from quorate.node.status import DiskStatus, FindingStatus, LinkStatus, SnapshotProgress
 from quorate.wire.announcement import LEVELS, Levels
 
 RELEASE = Release("0.1.0", Levels(1, 6))
@@ -123,7 +123,6 @@ def test_versions_of_one_level_are_compared_as_numbers():
         ({}, {"is_in_touch": False}, "is not in touch with the leader"),
         ({"leader": None}, {}, "is not in touch with the leader"),
         ({"term": 2}, {}, "is not in touch with the leader"),
-        ({"snapshot_is_lost": True}, {}, "has lost its snapshot"),
         ({"snapshot_restoring": SNAPSHOT}, {}, "is loading a snapshot"),
         ({"snapshot_receiving": SNAPSHOT}, {}, "is loading a snapshot"),
         ({"data_id": "another"}, {}, "has lost its data"),
@@ -138,6 +137,38 @@ def test_only_the_voter_in_trouble_may_stop(own, at_leader, state):
         assert obstacle.startswith(f"node 3 {state}")
     assert cluster.judge(3).is_safe
     assert cluster.judge().members[2].state == state
+
+
+def finding(name, **effects):
+    """A finding of a later release: this program knows it only from the status."""
+    usual = dict.fromkeys(("prevents_serving", "prevents_restart", "prevents_failover"), False)
+    words = {"severity": "warning", "subject": "", "cause": "it is odd", "action": "look"}
+    return FindingStatus(name=name, age_ms=0, **words, **usual | effects)
+
+
+def test_a_node_that_might_not_start_again_is_not_stopped():
+    cluster = Cluster()
+    cluster.change(3, findings=(finding("odd-file", prevents_restart=True),))
+    line = "warning: node 3: it is odd: look [odd-file]"
+    assert cluster.judge(3).obstacles == [line]
+    assert (cluster.judge(2).is_safe, cluster.judge(2).findings) == (True, [line])
+
+
+@pytest.mark.parametrize(
+    ("own", "name"),
+    [
+        ({"findings": (finding("odd-disk", prevents_failover=True),)}, "odd-disk"),
+        ({"snapshot_is_lost": True}, "snapshot-lost"),  # of an earlier release
+    ],
+)
+def test_no_other_node_is_stopped_beside_an_unreliable_one(own, name):
+    cluster = Cluster()
+    cluster.change(3, **own)
+    for other in (1, 2):
+        (obstacle,) = cluster.judge(other).obstacles
+        assert obstacle.endswith(f"[{name}]")
+    verdict = cluster.judge()
+    assert (verdict.is_safe, verdict.node, verdict.members[2].state) == (True, 3, f"reports {name}")
 
 
 def test_the_voter_in_trouble_comes_first():
@@ -251,6 +282,10 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
     earlier, later = write_and_survey(), write_and_survey()
     assert client.take_replies() == [b"OK"] * 3
     verdict = judge(earlier, later, Release("1.2.3", LEVELS), follower.me)
+    (obstacle,) = verdict.obstacles
+    assert obstacle.startswith(f"critical: node {leader.me}: its disk has not synced")
+    unreported = Survey([replace(each, disk=DiskStatus()) for each in later.statuses], {})
+    verdict = judge(earlier, unreported, Release("1.2.3", LEVELS), follower.me)
     assert verdict.obstacles == [f"node {leader.me} is waiting for its disk"]
 
     nodes.crash(follower)

@@ -240,6 +240,7 @@ class Server:
                 pid=self.me + 4000,
                 version="1.2.3",
                 started_ms=self.date_ms,
+                read_monotonic_us=lambda: self._cluster.now,
                 memory_bytes=self._cluster.memories.get(self.me, 0),
             ),
             raft_state_bytes=self.disk.size,

@@ -1,4 +1,4 @@
-"""A refusal at a limit is counted, logged and explained, because libraries swallow such errors."""
+"""A refusal at a limit is counted and reported, because libraries swallow such errors."""
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
@@ -8,7 +8,7 @@ from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
 from quorate.node.error_counts import MAX_INNER_ERRORS, ErrorCounts
 from quorate.node.limits import NodeLimits
-from quorate.node.refusals import LIMITS, LOG_PERIOD_US, RECENT_US, limit_of
+from quorate.node.refusals import LIMITS, RECENT_US, limit_of
 from quorate.runtime.explanation import explanation
 
 LONG_KEY = "k" * (NodeLimits().max_key_bytes + 1)
@@ -19,10 +19,6 @@ OOM = f"-{out_of_memory()}\r\n".encode()
 
 def counted(cluster, server):
     return by_label(metrics_of(cluster, server), "quorate_limit_refusals_total")
-
-
-def logged(server):
-    return [line for line in server.audit if " at the limit " in line]
 
 
 def findings(cluster):
@@ -78,7 +74,7 @@ def test_the_manual_has_each_limit():
     )
 
 
-def test_only_the_node_that_answers_counts_and_logs(cluster):
+def test_only_the_node_that_answers_counts_and_reports(cluster):
     follower = cluster.followers[0]
     client = follower.connect("10.0.0.7:5")
     call(cluster, client, "SET", "k", "v")
@@ -88,8 +84,10 @@ def test_only_the_node_that_answers_counts_and_logs(cluster):
     assert counted(cluster, cluster.leader) == {}
     advice = "remove keys, or raise it with CONFIG SET maxmemory"
     what = "has refused 1 command at the limit `maxmemory`, last SET"
-    assert logged(follower) == [f"this node {what} of user default at 10.0.0.7:5: {advice}"]
-    assert findings(cluster) == [f"node {follower.me} {what}: {advice}"]
+    what += " of user default at 10.0.0.7:5"
+    assert findings(cluster) == [
+        f"warning: node {follower.me}: it {what}: {advice} [limit-reached]"
+    ]
     call(cluster, client, "CONFIG", "RESETSTAT")
     assert counted(cluster, follower) == {}
     assert not findings(cluster)
@@ -100,7 +98,7 @@ def test_a_refusal_behind_a_pending_write_names_its_own_command(cluster):
     client.send_raw(encode("SET", "k", "v") + encode("GET", LONG_KEY) + encode("PING"))
     cluster.settle()
     assert counted(cluster, cluster.leader) == {"key-size": 1}
-    assert "last GET of" in logged(cluster.leader)[0]
+    assert "last GET of" in findings(cluster)[0]
 
 
 def test_a_script_counts_inside_of_a_transaction(cluster):
@@ -108,21 +106,19 @@ def test_a_script_counts_inside_of_a_transaction(cluster):
     for words in (["MULTI"], ["EVAL", ENDLESS, "0"], ["EXEC"]):
         call(cluster, client, *words)
     assert sum(counted(cluster, cluster.leader).values()) == 1
-    assert "last EXEC of" in logged(cluster.leader)[0]
+    assert "last EXEC of" in findings(cluster)[0]
 
 
-def test_an_idle_node_logs_the_rest_after_a_minute_and_forgets_it_later():
+def test_refusals_are_forgotten_after_a_time_without_any():
     cluster = Cluster(1)
     cluster.run_until_led()
     server = cluster.leader
     client = server.connect()
     for _ in range(4):
         call(cluster, client, "GET", LONG_KEY)
-    cluster.run(LOG_PERIOD_US - SECOND)
-    assert len(logged(server)) == 1
-    cluster.run(2 * SECOND)
-    assert "has refused 3 commands" in logged(server)[1]
+    cluster.run(RECENT_US - SECOND)
     assert "has refused 4 commands" in findings(cluster)[0]
-    cluster.run(RECENT_US)
-    assert len(logged(server)) == 2
+    cluster.run(2 * SECOND)
     assert not findings(cluster)
+    call(cluster, client, "GET", LONG_KEY)
+    assert "has refused 1 command " in findings(cluster)[0]

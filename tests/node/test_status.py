@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 from tests.node.cluster import Cluster
 
-from quorate.node.status import LinkStatus
+from quorate.node.status import DiskStatus, LinkStatus
 from quorate.raft.settings import Settings
 from quorate.wire.announcement import LEVELS, Levels
 
@@ -86,6 +87,11 @@ def test_the_status_of_each_node(cluster):
             "certificates": [],
             "archive": None,
             "refusals": [],
+            "refused_connections": 0,
+            "disk": msgspec.to_builtins(DiskStatus()),
+            "resident_bytes": 0,
+            "has_listen_options": False,
+            "is_moving_large_message": False,
             "id": server.me,
             "role": "leader" if server is leader else "follower",
             "term": 1,
@@ -118,6 +124,7 @@ def test_the_status_of_each_node(cluster):
                     "is_in_touch": True if server is leader and member != leader.me else None,
                     "answer_ms": 0 if server is leader and member != leader.me else None,
                     "latest_level": LATEST,
+                    "is_far_behind": False,
                 }
                 for member in (1, 2, 3)
             ],

@@ -1,4 +1,4 @@
-"""`quorate explain`: says why there is no leader, or why writes do not commit, and what to do."""
+"""`quorate explain`: says what is wrong with a cluster, and what to do."""
 
 import asyncio
 
@@ -22,8 +22,8 @@ def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     not serve requests.
     """
     seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
-    findings, serves = explanation(seen.statuses, seen.troubles)
-    for line in findings:
+    lines, serves = explanation(seen.statuses, seen.troubles)
+    for line in lines:
         click.echo(line)
     if not serves:
         raise CommandFailure(

@@ -20,7 +20,15 @@ from quorate.cli.formatting import (
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
 from quorate.node.durations import format_duration
-from quorate.node.status import ArchiveStatus, CertificateStatus, NodeStatus, SnapshotProgress
+from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.summary import summarize
+from quorate.node.status import (
+    ArchiveStatus,
+    CertificateStatus,
+    FindingStatus,
+    NodeStatus,
+    SnapshotProgress,
+)
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, UncheckedLoginError
 from quorate.runtime.expiry import format_expiry
@@ -57,6 +65,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: those that it uses for new connections.
         archive: as the node saw it last; None also without `--archive`.
+        findings: what is wrong.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
 
@@ -83,6 +92,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     tls_mode: str | None = None
     certificates: tuple[CertificateStatus, ...] | None = None
     archive: ArchiveStatus | None = None
+    findings: tuple[FindingStatus, ...] | None = None
     reachable: bool
 
 
@@ -94,7 +104,8 @@ def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json:
     """Shows the state of each given node.
 
     That is its role, its term, how far its log is committed and applied, its snapshots, its
-    archive, and when its certificates expire. The exit status is 1 if no node answers.
+    archive, when its certificates expire, and what is wrong. The exit status is 1 if no node
+    answers.
     """
     reports = asyncio.run(_reports(servers, access, timeout))
     if as_json:
@@ -105,9 +116,8 @@ def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json:
             click.echo(f"\n{builds}")
         if (advice := advice_on_level(reports)) is not None:
             click.echo(f"\n{advice}")
-        for report in reports:
-            if report.archive is not None and report.archive.trouble:
-                click.echo(f"\nNode {report.id} cannot archive: {report.archive.trouble}")
+        if found := summarize({r.id: r.findings or () for r in reports if r.id is not None}):
+            click.echo("".join(f"\n{each.line}" for each in found))
     if not any(report.reachable for report in reports):
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
@@ -137,6 +147,7 @@ async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> 
 def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:
     if status is None:
         return NodeReport(client_address=server, reachable=False)
+    status = msgspec.structs.replace(status, findings=findings_of(status))
     fields = [name for name in NodeReport.__struct_fields__ if name != "reachable"]
     return NodeReport(reachable=reachable, **{name: getattr(status, name) for name in fields})
 
@@ -189,17 +200,15 @@ def describe_builds(reports: Sequence[NodeReport]) -> str:
 
 
 def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
-    """Says how to raise the level of the cluster; None if it is the latest that a node offers."""
+    """Says how to go on with an upgrade. When all nodes offer a level, a finding does."""
     # A node that has just started has not read the level yet.
     known = {r.id: (r.level or 1, r.latest_level or 1) for r in reports if r.last_applied}
     level = max((level for level, _ in known.values()), default=1)
     latest = max((latest for _, latest in known.values()), default=1)
-    if level >= latest:
-        return None
     behind = ", ".join(str(node) for node, (_, its_latest) in known.items() if its_latest < latest)
-    if not behind:
-        first = ""
-    elif LEVELS.draft_of(latest):
+    if level >= latest or not behind:
+        return None
+    if LEVELS.draft_of(latest):
         first = f"start node {behind} with this release and --preview-level, then "
     else:
         first = f"install the latest release on node {behind}, then "

@@ -131,6 +131,10 @@ def _print(verdict: Verdict, release: Release) -> None:
     click.echo(f"This release is {release.version} and knows {levels}{draft}.{level}")
     for line in _advice(verdict, release) if verdict.is_safe else _refusal(verdict):
         click.echo(line)
+    if verdict.findings:
+        click.echo("\nOther findings:")
+        for line in verdict.findings:
+            click.echo(f"  {line}")
 
 
 def _row(member: MemberReport) -> Row:

@@ -4,11 +4,13 @@ One survey cannot tell whether a follower keeps up: under steady writes it alway
 entries. So each voter has to have what the leader had at an earlier survey.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from quorate.cli.survey import Survey
-from quorate.node.status import MemberStatus, NodeStatus
+from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.summary import SharedFinding, summarize
+from quorate.node.status import FindingStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
 
 _EXPLAIN = "run `quorate explain` to find out why"
@@ -63,8 +65,8 @@ def _is_of(member: MemberStatus, status: NodeStatus) -> bool:
 def _trouble(
     member: MemberStatus, status: NodeStatus, leader: NodeStatus | None, goal: NodeStatus | None
 ) -> str:
-    if status.snapshot_is_lost:
-        return "has lost its snapshot"
+    if finding := _against_failover(status):
+        return f"reports {finding.name}"
     if status.snapshot_receiving is not None or status.snapshot_restoring is not None:
         return "is loading a snapshot"
     if leader is None:
@@ -114,11 +116,32 @@ def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
     return found
 
 
+def sort_findings(
+    states: Sequence[MemberState], stopped: int | None
+) -> tuple[list[str], list[str]]:
+    """Returns the members' findings that speak against the next step, and the other ones."""
+    blocking = []
+    others: dict[int, list[FindingStatus]] = {}
+    for member, status, _ in states:
+        for finding in findings_of(status) if status else ():
+            if finding.prevents_restart if member.id == stopped else finding.prevents_failover:
+                blocking.append(SharedFinding(finding, (member.id,)).line)
+            else:
+                others.setdefault(member.id, []).append(finding)
+    return blocking, [each.line for each in summarize(others)]
+
+
+def _against_failover(status: NodeStatus) -> FindingStatus | None:
+    return next((each for each in findings_of(status) if each.prevents_failover), None)
+
+
 def describe_trouble(state: MemberState, seen: Survey) -> str:
     """Says what is wrong with a member, and what to do."""
     member = state.member
     text = f"node {member.id} {state.trouble}"
     if state.status is not None:
+        if finding := _against_failover(state.status):
+            return SharedFinding(finding, (member.id,)).line
         return text if member.is_in_touch is not False else f"{text}: {_EXPLAIN}"
     reason = seen.troubles.get(member.client_address)
     if reason is None:

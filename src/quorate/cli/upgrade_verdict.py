@@ -9,7 +9,13 @@ import msgspec
 
 from quorate.cli.errors import CommandFailure
 from quorate.cli.survey import Survey
-from quorate.cli.upgrade_obstacles import MemberState, describe_trouble, member_states, obstacles
+from quorate.cli.upgrade_obstacles import (
+    MemberState,
+    describe_trouble,
+    member_states,
+    obstacles,
+    sort_findings,
+)
 from quorate.node.status import NodeStatus
 from quorate.runtime.ask import leader_among
 from quorate.wire.announcement import Levels, describe_rules
@@ -56,6 +62,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         node: the member to restart, if that is the step.
         obstacles: why the step is not safe.
         notes: what to know before the step.
+        findings: what else is wrong, and does not speak against the step.
         level: of the cluster; None if no node has answered.
         members: in the order of their numbers.
     """
@@ -65,6 +72,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     node: int | None
     obstacles: list[str]
     notes: list[str]
+    findings: list[str]
     level: int | None
     members: list[MemberReport]
 
@@ -101,12 +109,15 @@ def judge(earlier: Survey, later: Survey, release: Release, node: int | None = N
         if members and all(member.release == "this" for member in members):
             step = "done" if level == offered_level(members) else "raise-level"
         found = obstacles(earlier, later, None) or _unconfirmed(states, later, members)
+    blocking, others = sort_findings(states, node)
+    found = list(dict.fromkeys([*found, *blocking]))
     return Verdict(
         is_safe=not found,
         step=step,
         node=node,
         obstacles=found,
         notes=notes,
+        findings=others,
         level=level,
         members=members,
     )

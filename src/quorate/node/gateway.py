@@ -129,6 +129,7 @@ class Gateway:
             stranger = self._login_watch.take_oldest_stranger()
             if stranger is None:
                 self._statistics.refused_connections += 1
+                self.meter.refusals.add_connection(now)
                 connection.answer(_TOO_MANY_CONNECTIONS)
                 connection.closing = True
             else:
@@ -425,7 +426,6 @@ class Gateway:
             return now
         due = earliest(self._memory.deadline(), self._pending.deadline(now))
         due = earliest(due, self._backups.deadline)
-        due = earliest(due, self.meter.refusals.deadline)
         return earliest(due, self._holds.deadline())
 
     @property

@@ -11,10 +11,10 @@ from quorate.kv.definition import Command
 from quorate.node.audit import describe_client
 from quorate.node.commands import COMMANDS
 from quorate.node.connection import Answers, Slot
+from quorate.node.disk_meter import DiskMeter
 from quorate.node.histogram import Histogram
 from quorate.node.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitors import Monitors
-from quorate.node.ready import GatewayReady
 from quorate.node.refusals import Refusals
 from quorate.node.slow_log import SlowLog
 from quorate.raft.ready import LogWrite
@@ -32,8 +32,7 @@ class Meter:
         slow_log: for `SLOWLOG`.
         events: for `LATENCY`.
         monitors: the clients that have sent `MONITOR`.
-        log_syncs: how long writes to the log took.
-        log_bytes: of the entries in these writes.
+        disk: the writes to the log.
         leader_changes: for how many terms this node has learnt of a leader.
     """
 
@@ -43,12 +42,10 @@ class Meter:
         self.slow_log = SlowLog()
         self.events = LatencyEvents()
         self.monitors = Monitors()
-        self.log_syncs = Histogram()
-        self.log_bytes = 0
+        self.disk = DiskMeter()
         self.leader_changes = 0
         self._durations: list[Histogram | None] = [None] * len(COMMANDS)  # by `Command.position`
         self._led_term = 0
-        self._sync_began_at = 0
         self._date_offset_us = 0
 
     def set_date(self, date_ms: int, now: int) -> None:
@@ -117,29 +114,26 @@ class Meter:
         self.answers.errors.reset()
         self.refusals.reset()
 
-    def count_refusals(self, ready: GatewayReady, now: int) -> None:
-        """Takes in the refusals of a turn, and gives the driver the lines that are due."""
+    def count_refusals(self, now: int) -> None:
+        """Takes in the refusals of a turn."""
         if self.answers.refused:
             for connection, command, limits in self.answers.refused:
                 client = describe_client(connection)
                 self.refusals.add(limits, command=command, client=client, now=now)
             self.answers.refused.clear()
-        deadline = self.refusals.deadline
-        if deadline is not None and deadline <= now:
-            ready.audit = (*ready.audit, *self.refusals.take_lines(now))
 
     # ------------------------------------------------------------------ the log and Raft
 
     def sync_began(self, write: LogWrite, now: int) -> None:
         """Notes the beginning of a write to the log. There is one at a time."""
-        self._sync_began_at = now
+        size = 0
         for entry in write.entries:
-            self.log_bytes += entry.size
+            size += entry.size
+        self.disk.begin_write(size, now)
 
     def sync_ended(self, now: int) -> None:
         """Notes that this write is durable."""
-        duration_us = now - self._sync_began_at
-        self.log_syncs.add(duration_us)
+        duration_us = self.disk.end_write(now)
         if self.events.threshold_ms:
             self.events.note(LOG_SYNC, duration_us=duration_us, date_us=self.date_us(now))
 

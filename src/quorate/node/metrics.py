@@ -219,12 +219,12 @@ METRICS = (
     Metric(
         "quorate_log_sync_duration_seconds",
         "Time until a write to this node's log is durable. One write has many commands.",
-        lambda node: node.meter.log_syncs,
+        lambda node: node.meter.disk.durations,
     ),
     Metric(
         "quorate_log_written_bytes_total",
         "Bytes of the entries that this node has written to its log.",
-        lambda node: node.meter.log_bytes,
+        lambda node: node.meter.disk.written_bytes,
     ),
     Metric(
         "quorate_log_size_bytes",
@@ -234,7 +234,7 @@ METRICS = (
     Metric(
         "quorate_disk_free_bytes",
         "Free space on the file system of the data directory.",
-        lambda node: node.info.measure_free_space(),
+        lambda node: node.status.disk.free_bytes,
     ),
     Metric(
         "quorate_snapshots_total",
@@ -285,7 +285,7 @@ METRICS = (
     Metric(
         "process_resident_memory_bytes",
         "Memory of the process.",
-        lambda node: node.info.measure_memory(),
+        lambda node: node.status.resident_bytes,
     ),
     Metric(
         "quorate_data_bytes",

@@ -126,7 +126,7 @@ class Node:
         self.overview.read_origin = lambda: identity.origin
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
-        self.overview.list_refusals = self.meter.refusals.list_recent
+        self.overview.refusals, self.overview.disk = self.meter.refusals, self.meter.disk
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -296,7 +296,7 @@ class Node:
             if not (has_reads or replica.has_outcomes):
                 break
         gateway.end_turn(clients)
-        self.meter.count_refusals(clients, now)
+        self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
         quarantine, self._unsaved_quarantine = self._unsaved_quarantine, None

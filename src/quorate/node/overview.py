@@ -9,10 +9,12 @@ from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures, Query
 from quorate.kv.replies import Reply
+from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
-from quorate.node.refusals import RefusalStatus
+from quorate.node.refusals import Refusals
 from quorate.node.status import (
+    LINK_NOT_MADE,
     ArchiveStatus,
     LinkStatus,
     MemberStatus,
@@ -23,6 +25,9 @@ from quorate.node.status import (
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
 from quorate.storage.quarantine import Quarantine
+
+_LARGE_MESSAGE_US = 3_000_000
+"""How long a large message counts as moving after one of its parts has arrived."""
 
 
 class NodeView(msgspec.Struct, frozen=True):
@@ -54,7 +59,8 @@ class Overview:
     Attributes:
         info: see above.
         describe_archive: set by the runtime of a node that has one.
-        list_refusals: set by the node.
+        refusals: set by the node.
+        disk: set by the node.
         read_origin: set by the node; returns the cluster's origin once that is final.
         quarantine: set by the node.
         findings: updated with each status.
@@ -71,7 +77,8 @@ class Overview:
         self._level = level
         self.info = info
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
-        self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
+        self.refusals = Refusals()
+        self.disk = DiskMeter()
         self.quarantine: Quarantine | None = None
         self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
         self.findings = FindingTracker()
@@ -143,6 +150,7 @@ class Overview:
     def _facts(self, connections: int) -> NodeStatus:
         raft, info, taker = self._raft, self.info, self._replica.taker
         figures = self.figures
+        now, moved_at = info.read_monotonic_us(), self._replica.moved_at
         taking, receiving = taker.snapshot_under_way, raft.receiving
         return NodeStatus(
             id=raft.me,
@@ -189,7 +197,13 @@ class Overview:
             tls_mode=info.tls_mode,
             certificates=info.list_certificates(),
             archive=self.describe_archive(),
-            refusals=self.list_refusals(),
+            refusals=self.refusals.list_recent(now),
+            refused_connections=self.refusals.count_recent_connections(now),
+            disk=self.disk.describe(info.measure_free_space(), now),
+            resident_bytes=info.measure_memory(),
+            has_listen_options=info.has_listen_options,
+            is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
+            findings=(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,
@@ -221,6 +235,7 @@ class Overview:
                 is_in_touch=None if follower is None else follower.is_in_touch,
                 answer_ms=None if follower is None else follower.answer_us // 1000,
                 latest_level=self._level.latest_of(member.id),
+                is_far_behind=follower is not None and follower.is_far_behind,
             )
             for member in configuration.members
             for follower in (followers.get(member.id),)
@@ -229,7 +244,7 @@ class Overview:
     def _link_statuses(self) -> tuple[LinkStatus, ...]:
         return tuple(
             self._links.get(member.id)
-            or LinkStatus(member.id, is_up=False, is_refused=False, trouble="it was not made yet")
+            or LinkStatus(member.id, is_up=False, is_refused=False, trouble=LINK_NOT_MADE)
             for member in self._raft.configuration.members
             if member.id != self._raft.me
         )

@@ -1,4 +1,4 @@
-"""Refusals at a limit: which limit an error names, and what a node counts, logs and reports.
+"""Refusals at a limit: which limit an error names, and what a node counts and reports.
 
 Libraries swallow such errors, so a program can be stuck at a limit without any sign of it. Errors
 are recognised by their texts, because those are all that is left of them in a stored reply.
@@ -12,8 +12,6 @@ import msgspec
 
 from quorate.kv.work import TOO_MUCH_WORK
 
-LOG_PERIOD_US = 60_000_000
-"""Each limit gets at most one line of the log in this time."""
 RECENT_US = 600_000_000
 """A node's status names a limit until it has not been reached for this long."""
 
@@ -80,36 +78,33 @@ class RefusalStatus(msgspec.Struct, frozen=True):
         limit: its name in `LIMITS`.
         count: of the refusals since the last time without any that was as long as `RECENT_US`.
         command: the name of the last one; empty if it is not known.
+        client: that has sent it; empty from an earlier release.
     """
 
     limit: str
     count: int
     command: str
+    client: str = ""
 
 
-def describe_refusals(refusals: RefusalStatus, client: str = "") -> str:
-    """Returns a text that follows the name of a node, with what to do."""
-    count = "1 command" if refusals.count == 1 else f"{refusals.count:,} commands"
-    last = (
-        f"{refusals.command.upper() or 'one'} of {client}" if client else refusals.command.upper()
-    )
-    advice = LIMITS.get(refusals.limit, LIMITS["other"]).advice  # a later release may know more
-    return (
-        f"has refused {count} at the limit `{refusals.limit}`{last and f', last {last}'}: {advice}"
-    )
+def advice_on(limit: str) -> str:
+    """Returns what to do about refusals at a limit, which may be one of a later release."""
+    return LIMITS.get(limit, LIMITS["other"]).advice
 
 
-class _Recent(msgspec.Struct):
-    log_at: int
+class _Series(msgspec.Struct):
+    """Refusals without a pause of `RECENT_US` between them."""
+
     count: int = 0
-    logged: int = 0
     last_at: int = 0
     command: str = ""
     client: str = ""
 
-    @property
-    def deadline(self) -> int:
-        return self.log_at if self.count > self.logged else self.last_at + RECENT_US
+    def add(self, now: int) -> None:
+        self.count, self.last_at = self.count_at(now) + 1, now
+
+    def count_at(self, now: int) -> int:
+        return self.count if now < self.last_at + RECENT_US else 0
 
 
 class Refusals:
@@ -118,46 +113,35 @@ class Refusals:
     Attributes:
         by_limit: how many there were; read-only. It has every limit from the start, so that the
             first refusal shows as an increase.
-        deadline: when `take_lines` has something to do; read-only.
     """
 
     def __init__(self) -> None:
-        self.by_limit = dict.fromkeys(LIMITS, 0)
-        self.deadline: int | None = None
-        self._recent: dict[str, _Recent] = {}
+        self.reset()
 
     def reset(self) -> None:
         """Counts from 0 again, and forgets the recent ones."""
         self.by_limit = dict.fromkeys(LIMITS, 0)
-        self.deadline = None
-        self._recent.clear()
+        self._commands = {limit: _Series() for limit in LIMITS}
+        self._connections = _Series()
 
     def add(self, limits: Iterable[str], *, command: str, client: str, now: int) -> None:
         """Counts one refusal at each of these limits."""
         for limit in limits:
             self.by_limit[limit] += 1
-            recent = self._recent.setdefault(limit, _Recent(log_at=now))
-            recent.count += 1
-            recent.last_at, recent.command, recent.client = now, command, client
-        self.deadline = now
+            series = self._commands[limit]
+            series.add(now)
+            series.command, series.client = command, client
 
-    def take_lines(self, now: int) -> list[str]:
-        """Returns the lines that are due for the node's log, and forgets old refusals."""
-        lines = []
-        for limit, recent in list(self._recent.items()):
-            if recent.deadline > now:
-                continue
-            if recent.count == recent.logged:
-                del self._recent[limit]
-                continue
-            new = RefusalStatus(limit, recent.count - recent.logged, recent.command)
-            lines.append(f"this node {describe_refusals(new, recent.client)}")
-            recent.logged, recent.log_at = recent.count, now + LOG_PERIOD_US
-        self.deadline = min((recent.deadline for recent in self._recent.values()), default=None)
-        return lines
+    def add_connection(self, now: int) -> None:
+        """Counts a connection that was refused at the limit on connections."""
+        self._connections.add(now)
 
-    def list_recent(self) -> tuple[RefusalStatus, ...]:
+    def list_recent(self, now: int) -> tuple[RefusalStatus, ...]:
         return tuple(
-            RefusalStatus(limit, recent.count, recent.command)
-            for limit, recent in self._recent.items()
+            RefusalStatus(limit, series.count, series.command, series.client)
+            for limit, series in self._commands.items()
+            if series.count_at(now)
         )
+
+    def count_recent_connections(self, now: int) -> int:
+        return self._connections.count_at(now)

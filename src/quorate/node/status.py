@@ -11,6 +11,8 @@ from quorate.storage.quarantine import Quarantine
 
 EXPIRY_WARNING_DAYS = 30
 """How long before the end of a certificate the warnings begin."""
+LINK_NOT_MADE = "it was not made yet"
+"""The trouble of a link before the first attempt has ended."""
 
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
@@ -46,6 +48,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
             lost since; None if `match_index` is.
         answer_ms: how long one of its last answers took; None also from an earlier release.
         latest_level: the latest level that it offers; None if it was not heard yet.
+        is_far_behind: whether this node leads, and the member needs a snapshot or much of the log.
     """
 
     id: int
@@ -59,6 +62,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     is_in_touch: bool | None
     answer_ms: int | None = None
     latest_level: int | None = None
+    is_far_behind: bool = False
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
@@ -110,6 +114,28 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     lag_ms: int
     is_writer: bool
     trouble: str
+
+
+class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The disk of a node's data directory.
+
+    Attributes:
+        free_bytes: None if that is not known.
+        log_wait_ms: how long the present write to the log has taken; 0 if there is none.
+        log_wait_bytes: of the entries in that write.
+        snapshot_wait_ms: how long the present step of work on a snapshot has taken.
+        slow_writes: how many writes to the log were slow in the last minute.
+        slow_ms: how long they took together.
+        recent_writes: how many writes there were from the first of them on.
+    """
+
+    free_bytes: int | None = None
+    log_wait_ms: int = 0
+    log_wait_bytes: int = 0
+    snapshot_wait_ms: int = 0
+    slow_writes: int = 0
+    slow_ms: int = 0
+    recent_writes: int = 0
 
 
 class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,6 +206,11 @@ class NodeStatus(msgspec.Struct, frozen=True):
         certificates: its own first; none without TLS.
         archive: None without `--archive`.
         refusals: the limits at which it has refused commands lately.
+        refused_connections: how many it has refused lately at its limit.
+        disk: of its data directory.
+        resident_bytes: the memory that its process has; 0 if that is not known.
+        has_listen_options: whether it was given `--listen-peer` or `--listen-client`.
+        is_moving_large_message: whether parts of one have just moved to or from another node.
         durable_index: up to which index its disk holds the log; None from an earlier release.
         draft_level: the level that it knows only as a draft; 0 if there is none.
         draft: the number of that draft.
@@ -236,6 +267,11 @@ class NodeStatus(msgspec.Struct, frozen=True):
     archive: ArchiveStatus | None = None
     durable_index: int | None = None
     refusals: tuple[RefusalStatus, ...] = ()
+    refused_connections: int = 0
+    disk: DiskStatus = DiskStatus()
+    resident_bytes: int = 0
+    has_listen_options: bool = False
+    is_moving_large_message: bool = False
     draft_level: int = 0
     draft: int = 0
     memory_bytes: int = 0
@@ -310,6 +346,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     measure_memory: Callable[[], int] = _zero
     measure_free_space: Callable[[], int | None] = _unknown
     measure_processor_s: Callable[[], float | None] = _unknown
+    has_listen_options: bool = False
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()
     tls_mode: str = "off"

@@ -30,9 +30,18 @@ class DiskThread:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
         self._on_failure = on_failure
         self._is_closed = False
+        self._unfinished = 0
+        self._began_at = 0.0
+
+    def measure_wait_ms(self) -> int:
+        """Returns how long the present piece of work has taken; 0 if there is none."""
+        return round((self._loop.time() - self._began_at) * 1000) if self._unfinished else 0
 
     def do(self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
         """Does the work after all earlier work, and calls `then` with the result on the loop."""
+        if not self._unfinished:
+            self._began_at = self._loop.time()
+        self._unfinished += 1
         future = self._executor.submit(work)
         future.add_done_callback(lambda done: self._call_soon(done, then))
 
@@ -46,6 +55,8 @@ class DiskThread:
             self._loop.call_soon_threadsafe(self._finish, done, then)
 
     def _finish(self, done: "Future[ResultT]", then: Callable[[ResultT], None]) -> None:
+        self._unfinished -= 1
+        self._began_at = self._loop.time()
         if self._is_closed:
             return
         try:

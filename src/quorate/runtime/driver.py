@@ -385,7 +385,7 @@ class Driver:
         if self._level < level.levels.highest and level.present != self._level:
             self._level = level.present
             self._peers.level_raised(self._level)
-        self._leadership.note(monotonic_us())
+        self._leadership.note()
         clients.end_turn()
         self._set_timer()
         if self._awaited is not None and self._awaited[0]():

@@ -1,20 +1,20 @@
-"""Says from the statuses of nodes why there is no leader, or why writes do not commit."""
+"""Says from the statuses of nodes what is wrong with a cluster.
 
-import errno
-import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
+Each node reports its own findings. This module adds only what no single node can know: why there is
+no leader, which nodes are no members, and which cannot be reached from here.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
-from quorate.node.durations import format_duration
 from quorate.node.findings.catalogue import findings_of
-from quorate.node.refusals import describe_refusals
-from quorate.node.status import LinkStatus, MemberStatus, NodeStatus
+from quorate.node.findings.cluster import is_connection_refused
+from quorate.node.findings.summary import summarize
+from quorate.node.status import FindingStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
-from quorate.runtime.expiry import expiry_warnings
-from quorate.runtime.own_addresses import unreachable_reason
 
-ARCHIVE_LAG_WARNING_MS = 60_000
-
+_FAR_BEHIND_ENTRIES = 1000
+"""For a leader of an earlier release, which does not tell; steady load causes far fewer."""
 _NO_TROUBLES: Mapping[str, str] = MappingProxyType({})
 
 
@@ -32,7 +32,10 @@ def explanation(
     """
     if not statuses:
         text = "none of these nodes answers: start them, check the network, or correct --servers"
-        return [text, *(f"  {trouble}" for trouble in troubles.values())], False
+        lines = [text, *(f"  {trouble}" for trouble in troubles.values())]
+        if any("did not answer" in trouble for trouble in troubles.values()):
+            lines.append("a node that runs and does not answer may wait for a disk that hangs")
+        return lines, False
     leader = leader_among(statuses)
     # Both the list of members that a cluster starts with and the empty list of a node that has not
     # joined yet have index 0.
@@ -45,44 +48,47 @@ def explanation(
         return [text], False
     members = [status for status in statuses if _is_member(status, newest)]
     non_members = [status for status in statuses if status not in members]
+    found = summarize({status.id: _findings_beside(leader, status) for status in members})
+    answering = {status.id for status in members}
     running: set[int | None]
     follower = _follower_of_unreachable_leader(members, leader)
     if follower is not None:
-        lines = _describe_unreachable_leader(follower)
+        leads = f"node {follower.leader} leads term {follower.term}"
+        lines = [f"{leads}, according to node {follower.id}", *(each.line for each in found)]
         running = {follower.leader, *(link.to for link in follower.links if link.is_up)}
+        serves = True
     elif leader is not None and _has_majority(leader):
-        lines = _describe_leader(leader, answering={status.id for status in members})
+        lines = [f"node {leader.id} leads term {leader.term}", *(each.line for each in found)]
+        lines += [*_running_but_silent(leader, answering), *_activities(leader)]
         running = {leader.id, *(member.id for member in leader.members if member.is_in_touch)}
+        may_serve = bool(running - answering) or any(map(_can_serve, members))
+        serves = may_serve and not _has_stalled(leader)
     else:
         lines = _describe_outage(newest, members, non_members, leader, troubles)
-        running = {status.id for status in members}
-        lines += [*_hidden_nodes(members, has_leader=False), *expiry_warnings(members)]
-        return [*lines, *_unreachable_from_here(newest, troubles, running)], False
-    lines += [*_hidden_nodes(members, has_leader=True), *_broken_links(members)]
+        others = [each.line for each in found if each.finding.name != "no-leader"]
+        if leader is None:
+            lines[0] += " [no-leader]"
+        return [*lines, *others, *_unreachable_from_here(newest, troubles, answering)], False
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
-    lines += [*expiry_warnings(members), *_archive_warnings(members)]
-    lines += [f"node {s.id} {describe_refusals(each)}" for s in members for each in s.refusals]
-    lines += [
-        f"node {status.id}: {finding.cause}: {finding.action} [{finding.name}]"
-        for status in members
-        for finding in findings_of(status)
-    ]
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
-    return lines, True
+    return lines, serves
 
 
-def _archive_warnings(members: Sequence[NodeStatus]) -> Iterator[str]:
-    for status in members:
-        archive = status.archive
-        if archive is not None and archive.trouble:
-            yield f"node {status.id} cannot archive: {archive.trouble}"
-        elif archive is not None and archive.lag_ms > ARCHIVE_LAG_WARNING_MS:
-            yield (
-                f"the archive of node {status.id} lacks the last {format_duration(archive.lag_ms)}"
-                f": unless a snapshot is being copied, {archive.location} is too slow or hangs"
-            )
+def _findings_beside(leader: NodeStatus | None, status: NodeStatus) -> list[FindingStatus]:
+    """A node that answers the leader has given its status just before an election ended."""
+    members = leader.members if leader else ()
+    follows = any(member.id == status.id and member.is_in_touch for member in members)
+    return [each for each in findings_of(status) if not (follows and each.name == "no-leader")]
+
+
+def _has_stalled(leader: NodeStatus) -> bool:
+    return any(finding.name == "writes-stalled" for finding in findings_of(leader))
+
+
+def _can_serve(status: NodeStatus) -> bool:
+    return not any(finding.prevents_serving for finding in findings_of(status))
 
 
 # --------------------------------------------------------------------- reachability
@@ -104,17 +110,6 @@ def _follower_of_unreachable_leader(
     return latest if leader is None or latest.term > leader.term else None
 
 
-def _describe_unreachable_leader(follower: NodeStatus) -> list[str]:
-    return [
-        f"node {follower.leader} leads term {follower.term}, according to node {follower.id}",
-        *(
-            f"node {follower.id} cannot reach node {link.to}: {link.trouble}"
-            for link in follower.links
-            if not link.is_up
-        ),
-    ]
-
-
 def _unreachable_from_here(
     newest: NodeStatus, troubles: Mapping[str, str], running: Collection[int | None]
 ) -> list[str]:
@@ -122,32 +117,6 @@ def _unreachable_from_here(
         f"this machine cannot reach node {member.id}: {troubles[member.client_address]}"
         for member in newest.members
         if member.client_address in troubles and member.id in running
-    ]
-
-
-def _hidden_nodes(members: Sequence[NodeStatus], *, has_leader: bool) -> list[str]:
-    """Names nodes that listen only on addresses which no other machine can reach.
-
-    While there is a leader, only nodes that others fail to reach are checked.
-    """
-    missed = {link.to for status in members for link in status.links if not link.is_up}
-    lines = []
-    for status in members:
-        if status.id in missed or not has_leader:
-            others = [member.peer_address for member in status.members if member.id != status.id]
-            lines.append(unreachable_reason(status.id, status, others))
-    return [line for line in lines if line]
-
-
-def _broken_links(statuses: Sequence[NodeStatus]) -> list[str]:
-    """Lists the broken connections of all nodes but the leader, which reports its own itself."""
-    answered = {status.id for status in statuses}
-    return [
-        f"node {status.id} cannot reach node {link.to}, which answers this machine: {link.trouble}"
-        for status in statuses
-        if status.role != "leader"
-        for link in status.links
-        if not link.is_up and link.to in answered
     ]
 
 
@@ -160,55 +129,34 @@ def _has_majority(leader: NodeStatus) -> bool:
     return len(in_touch) > len(voters) // 2
 
 
-def _describe_leader(leader: NodeStatus, *, answering: Collection[int]) -> list[str]:
-    lines = [f"node {leader.id} leads term {leader.term}"]
-    uncommitted = leader.last_index - leader.commit_index
-    if uncommitted:
-        lines.append(f"not committed yet: {_entries(uncommitted)} of its log")
-    links = {link.to: link for link in leader.links}
-    for member in leader.members:
-        if member.id != leader.id:
-            link = links.get(member.id)
-            lines += _describe_member(member, link, leader, answers_here=member.id in answering)
+def _running_but_silent(leader: NodeStatus, answering: Collection[int]) -> list[str]:
+    refused = {link.to for link in leader.links if link.is_refused}  # the refusal says what to do
+    return [
+        f"node {each.id} is running: check the network between node {leader.id} and node {each.id}"
+        for each in leader.members
+        if each.is_in_touch is False and each.id in answering and each.id not in refused
+    ]
+
+
+def _is_far_behind(member: MemberStatus, leader: NodeStatus) -> bool:
+    if leader.findings is not None:
+        return member.is_far_behind
+    is_receiving = any(sent.to == member.id for sent in leader.snapshots_sending)
+    return is_receiving or leader.commit_index - (member.match_index or 0) > _FAR_BEHIND_ENTRIES
+
+
+def _activities(leader: NodeStatus) -> list[str]:
+    """Lists what is no fault and ends by itself, but should end before a node is stopped."""
+    lines = [
+        f"node {member.id} is far behind, and catching up"
+        for member in leader.members
+        if member.is_in_touch and _is_far_behind(member, leader)
+    ]
     if not leader.configuration_is_committed:
         lines.append("a change of members is in progress")
     if leader.is_transferring:
         lines.append(f"node {leader.id} is handing over its leadership: writes wait until then")
     return lines
-
-
-def _describe_member(
-    member: MemberStatus, link: LinkStatus | None, leader: NodeStatus, *, answers_here: bool
-) -> list[str]:
-    kind = "voter" if member.votes else "learner"
-    if not member.is_in_touch:
-        silent = format_duration(member.silent_ms or 0)
-        lines = [f"{kind} {member.id} has not answered the leader for {silent}"]
-        if link is not None and not link.is_up:
-            lines.append(f"  {link.trouble}")
-        if link is not None and link.is_refused:  # the refusal itself says what to do
-            return lines
-        return [
-            *lines,
-            f"  it is running: check the network between node {leader.id} and node {member.id}"
-            if answers_here
-            else "  start it, or check the network; if it is lost for ever, run `quorate member "
-            f"remove {member.id}`",
-        ]
-    lines = []
-    if (missing := leader.last_index - (member.match_index or 0)) > 0:
-        lines.append(f"{kind} {member.id} is {_entries(missing)} behind, and catching up")
-    if (member.answer_ms or 0) > leader.election_timeout_ms / 2 > 0:
-        lines.append(
-            f"{kind} {member.id} takes {member.answer_ms} ms to answer, more than half an "
-            f"election timeout ({leader.election_timeout_ms} ms)"
-        )
-        lines.append("  use a faster connection, or a longer --election-timeout-ms on all nodes")
-    return lines
-
-
-def _entries(count: int) -> str:
-    return "1 entry" if count == 1 else f"{count} entries"
 
 
 # --------------------------------------------------------------------- without a leader
@@ -224,8 +172,7 @@ def _describe_outage(
     voters = {member.id: member for member in newest.members if member.votes}
     answering = {status.id: status for status in members if status.id in voters}
     wiped = {s.id: s for s in non_members if s.id in voters and s.id not in answering}
-    other_lines = _broken_links(members)
-    other_lines += [_describe_non_member(s, newest) for s in non_members if s.id not in wiped]
+    other_lines = [_describe_non_member(s, newest) for s in non_members if s.id not in wiped]
     # A voter that other nodes are connected to is running, even if this machine cannot reach it.
     running = {link.to for status in members for link in status.links if link.is_up} & voters.keys()
     running -= answering.keys() | wiped.keys()
@@ -294,8 +241,7 @@ def _is_cut_off(
     """
     reasons = [link.trouble for status in members for link in status.links if link.to == member.id]
     reasons.append(troubles.get(member.client_address, ""))
-    refused = os.strerror(errno.ECONNREFUSED)
-    return any(reasons) and not any(refused in reason for reason in reasons)
+    return any(reasons) and not any(map(is_connection_refused, reasons))
 
 
 def _is_member(status: NodeStatus, newest: NodeStatus) -> bool:
@@ -328,11 +274,6 @@ def _describe_wiped_voter(status: NodeStatus) -> str:
 
 def _why_it_cannot_lead(status: NodeStatus, best: NodeStatus) -> list[str]:
     lines = []
-    if status.snapshot_is_lost:
-        lines.append(
-            f"node {status.id} cannot lead: its snapshot is lost, and it waits for a leader to "
-            "send one"
-        )
     own, longest = (status.last_term, status.last_index), (best.last_term, best.last_index)
     if own < longest:
         lines.append(

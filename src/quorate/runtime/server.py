@@ -22,9 +22,10 @@ from quorate.kv.lua.self_check import check_lua
 from quorate.kv.work import WORK_LEVEL
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.node import Node
+from quorate.node.own_addresses import is_hidden_from_peers, unreachable_reason
 from quorate.node.settings import NodeSettings
-from quorate.node.status import NodeInfo
-from quorate.raft.configuration import Configuration, Member, NodeId
+from quorate.node.status import NodeInfo, NodeStatus
+from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
 from quorate.runtime.archiving.archiver import Archiver
@@ -46,14 +47,13 @@ from quorate.runtime.founding import (
     why_not_member,
     why_not_new,
 )
-from quorate.runtime.free_space import free_bytes
+from quorate.runtime.free_space import FreeSpace
 from quorate.runtime.handshakes import Handshakes
 from quorate.runtime.listening import Listeners, listen
 from quorate.runtime.log_writer import LogWriter
 from quorate.runtime.member_inquiry import inquire_when_needed
 from quorate.runtime.memory import UNKNOWN_MEMORY, Memory, resident_bytes
 from quorate.runtime.node_tls import NodeTls
-from quorate.runtime.own_addresses import change_to_tell, unreachable_reason
 from quorate.runtime.peer_links import PeerLinks
 from quorate.runtime.process_setup import (
     fatal_error,
@@ -227,7 +227,13 @@ async def _open_and_run(
             LogWriter(store, loop, on_failure=stop.fail, on_warning=log.warning)
         ) as log_writer,
         contextlib.closing(
-            SnapshotWorker(store.snapshots, loop, on_failure=stop.fail, on_warning=log.warning)
+            SnapshotWorker(
+                store.snapshots,
+                loop,
+                on_failure=stop.fail,
+                on_warning=log.warning,
+                warns_of_failed_snapshots=False,
+            )
         ) as snapshot_worker,
     ):
         connect_address = partial(surroundings.connect_address, config.node)
@@ -289,7 +295,8 @@ async def _run(
         timer=SliceClock(),
     )
     del durable  # or its entries would stay in memory after a snapshot has replaced them
-    _log_address_advice(config, info, node.raft.configuration)
+    node.meter.disk.measure_snapshot_wait_ms = snapshot_worker.measure_wait_ms
+    _log_address_advice(config, node.status())
     links = PeerLinks(
         _hello(config, identity, node),
         node.raft.membership,
@@ -419,7 +426,8 @@ def _node_info(
         read_monotonic_us=monotonic_us,
         read_wall_clock_ms=wall_clock_ms,
         measure_memory=resident_bytes,
-        measure_free_space=partial(free_bytes, config.data_dir),
+        measure_free_space=FreeSpace(config.data_dir).read,
+        has_listen_options=bool(config.listen_client or config.listen_peer),
         measure_processor_s=time.process_time,
         client_sockets=clients.addresses,
         peer_sockets=peers.addresses,
@@ -607,18 +615,18 @@ async def _cluster_to_join(config: ServerConfig, tls: NodeTls | None, stop: _Sto
     return cluster_id
 
 
-def _log_address_advice(config: ServerConfig, info: NodeInfo, configuration: Configuration) -> None:
+def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     """Logs what the operator has to do so that other nodes can reach this one."""
-    if configuration.member(config.node) is None and not config.rejoins:
+    is_member = any(member.id == config.node for member in status.members)
+    if not is_member and not config.rejoins:
         log.info(
             "this node is no member of the cluster yet as far as it knows: `quorate member add %s` "
             "makes it one, or `quorate member rejoin %s` if that member has lost its data",
             config.client_address,
             config.client_address,
         )
-    change = change_to_tell(config.node, info, configuration)
+    if status.has_listen_options or (is_member and is_hidden_from_peers(status)):
+        return  # the finding `address-unreachable` tells
     others = [*config.join, *(member.peer_address for member in config.members)]
-    is_chosen = bool(config.listen_client or config.listen_peer)
-    for warning in (change, "" if is_chosen else unreachable_reason(config.node, info, others)):
-        if warning:
-            log.warning(warning)
+    if advice := unreachable_reason(status, others):
+        log.warning("%s; %s", *advice)

@@ -75,6 +75,7 @@ class SnapshotWorker:
         loop: on which this object is used, and on which it calls back.
         on_failure: called with an error of the storage. Nothing may be acknowledged after that.
         on_warning: called with a text for the operator.
+        warns_of_failed_snapshots: False for a node that reports them as a finding.
     """
 
     def __init__(
@@ -84,10 +85,12 @@ class SnapshotWorker:
         *,
         on_failure: Callable[[StorageError], None],
         on_warning: Callable[[str], None],
+        warns_of_failed_snapshots: bool = True,
     ) -> None:
         self._files = files
         self._loop = loop
         self._on_warning = on_warning
+        self._warns_of_failed_snapshots = warns_of_failed_snapshots
         self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
         self._listener: SnapshotListener
         self._restorations = 0
@@ -117,6 +120,10 @@ class SnapshotWorker:
         self._restorations += 1
         self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
 
+    def measure_wait_ms(self) -> int:
+        """Returns how long the present step has waited for the disk; 0 if there is none."""
+        return self._thread.measure_wait_ms()
+
     def close(self) -> None:
         """Waits for work that has begun, and does not report it."""
         self._thread.close()
@@ -129,7 +136,8 @@ class SnapshotWorker:
 
     def _written(self, result: StoredSnapshot | DiskFullError | None) -> None:
         if isinstance(result, DiskFullError):
-            self._on_warning(f"no snapshot can be taken: {result}")
+            if self._warns_of_failed_snapshots:
+                self._on_warning(f"no snapshot can be taken: {result}")
             self._listener.part_failed()
         else:
             self._listener.part_written(result)

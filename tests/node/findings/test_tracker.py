@@ -1,15 +1,26 @@
 """When findings begin and end."""
 
 from msgspec.structs import replace
-from tests.node.cluster import Cluster
+from tests.node.cluster import SECOND, Cluster
 
 from quorate.node.findings.catalogue import FINDINGS, findings_of
-from quorate.node.findings.tracker import FindingTracker
+from quorate.node.findings.cluster import RESTART_S
+from quorate.node.findings.tracker import CALM_US, MAX_ENDS, FindingTracker
+
+
+def leader_status(nodes=1):
+    cluster = Cluster(nodes)
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    return cluster.leader.node.status()
 
 
 def unprotected_status():
-    status = Cluster(1).servers[1].node.status()
-    return replace(status, memory_bytes=2**30, data_bytes=1, max_memory=0)
+    return replace(leader_status(), memory_bytes=2**30, data_bytes=1, max_memory=0)
+
+
+def names(findings):
+    return [each.name for each in findings]
 
 
 def test_names_are_unique():
@@ -26,6 +37,47 @@ def test_a_finding_begins_once_and_ends_once():
     assert [change.has_ended for change in tracker.take_changes()] == [True]
 
 
+def test_a_finding_that_flaps_ends_in_the_log_only_after_a_calm_time():
+    tracker, wrong = FindingTracker(), unprotected_status()
+    right = replace(wrong, max_memory=2**20)
+    for second in range(0, 3600, 2):
+        assert tracker.update(wrong, second * SECOND)
+        assert not tracker.update(right, (second + 1) * SECOND)
+    changes = [change.has_ended for change in tracker.take_changes()]
+    assert changes == [False, True] * MAX_ENDS + [False]
+    tracker.update(right, 3600 * SECOND + CALM_US)
+    assert [change.has_ended for change in tracker.take_changes()] == [True]
+
+
+def test_an_evident_finding_is_told_before_it_is_reported():
+    tracker, status = FindingTracker(), replace(leader_status(), role="follower", leader=None)
+    assert tracker.update(status, 0) == ()
+    assert names(findings_of(status)) == ["no-leader"]
+    reported = tracker.update(status, RESTART_S * SECOND)
+    assert (
+        names(reported) == names(findings_of(replace(status, findings=reported))) == ["no-leader"]
+    )
+
+
+def test_lag_is_measured_in_time_and_not_in_entries():
+    status = leader_status(5)
+
+    def reports_with(lag_s):
+        tracker = FindingTracker()
+        for second in range(100, 200):
+            index = second * 100_000
+            members = [replace(each, match_index=index) for each in status.members]
+            late = next(each for each in members if each.id != status.id)
+            members[members.index(late)] = replace(late, match_index=index - lag_s * 100_000)
+            indices = dict.fromkeys(("commit_index", "last_index", "durable_index"), index)
+            yield names(
+                tracker.update(replace(status, members=members, **indices), second * SECOND)
+            )
+
+    assert not any(reports_with(lag_s=2))
+    assert list(reports_with(lag_s=20))[RESTART_S:] == [["follower-lagging"]] * (100 - RESTART_S)
+
+
 def test_the_status_of_an_earlier_release_is_checked_by_its_reader():
     status = replace(unprotected_status(), findings=None)
-    assert [each.name for each in findings_of(status)] == ["memory-unprotected"]
+    assert names(findings_of(status)) == ["memory-unprotected"]

@@ -1,5 +1,291 @@
 """Findings about leader, members and level."""
 
-from quorate.node.findings.definition import Family
+from collections.abc import Iterator
+
+from quorate.node.durations import format_duration
+from quorate.node.findings.definition import Family, Occurrence, Progress
+from quorate.node.own_addresses import change_to_tell, is_hidden_from_peers, unreachable_reason
+from quorate.node.status import LINK_NOT_MADE, LinkStatus, MemberStatus, NodeStatus
+from quorate.wire.resp_limits import MIB
 
 CLUSTER = Family()
+
+RESTART_S = 15
+"""An election, a restart and the founding of a cluster take less."""
+CATCH_UP_S = 300
+"""How long a member may take for a snapshot and the log behind it."""
+_ELECTION_TIMEOUTS = 6
+"""Three rounds of an election take no longer."""
+_FOUNDING_ENTRIES = 2
+"""A new cluster sets its level with the last of these."""
+
+
+def member_subject(node: int) -> str:
+    """Returns the subject of a finding about another member."""
+    return f"node {node}"
+
+
+def is_connection_refused(trouble: str) -> bool:
+    """Whether a machine has answered that no process listens."""
+    return "Connection refused" in trouble
+
+
+def _name(member: MemberStatus) -> str:
+    return f"{'voter' if member.votes else 'learner'} {member.id}"
+
+
+def _followers(status: NodeStatus) -> list[MemberStatus]:
+    if status.role != "leader":
+        return []
+    return [member for member in status.members if member.id != status.id]
+
+
+def _misses_leader(status: NodeStatus) -> bool:
+    """A node that is no member waits to be added, or was removed."""
+    return status.leader is None and any(member.id == status.id for member in status.members)
+
+
+# --------------------------------------------------------------------- the leader
+
+
+@CLUSTER.finding(
+    "no-leader",
+    "critical",
+    cause="the node knows no leader",
+    action="start a majority of the voters, and let them reach each other's peer addresses; "
+    "`quorate explain` names those that are missing",
+    delay_s=RESTART_S,
+    is_evident=True,
+    prevents_serving=True,
+)
+def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
+    if _misses_leader(status) and status.role != "leader":
+        delay_s = max(RESTART_S, _ELECTION_TIMEOUTS * status.election_timeout_ms // 1000)
+        yield Occurrence("no leader is heard, so commands fail", delay_s=delay_s)
+
+
+@CLUSTER.finding(
+    "writes-stalled",
+    "critical",
+    cause="the leader has not committed an entry for 3 s",
+    action="check the disks of the voters, and the network between them",
+    delay_s=3,
+)
+def _writes_stalled(status: NodeStatus) -> Iterator[Occurrence]:
+    has_large_entry = status.is_moving_large_message or status.disk.log_wait_bytes > MIB
+    if status.role == "leader" and status.commit_index < status.last_index and not has_large_entry:
+        waiting = status.commit_index + 1
+        yield Occurrence(
+            f"writes do not complete, because no majority has stored entry {waiting}",
+            progress=Progress(status.commit_index, waiting),
+        )
+
+
+# --------------------------------------------------------------------- members
+
+
+@CLUSTER.finding(
+    "follower-silent",
+    "warning",
+    cause="a member does not answer the leader",
+    action="start it, or check its disk and the network; if it is lost for ever, remove it",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _follower_silent(status: NodeStatus) -> Iterator[Occurrence]:
+    broken = {link.to: link for link in status.links if not link.is_up}
+    for member in _followers(status):
+        link = broken.get(member.id)
+        if member.is_in_touch or (link is not None and link.is_refused):
+            continue
+        silent = format_duration(member.silent_ms or 0)
+        trouble = "" if link is None else f" ({link.trouble})"
+        remedy = (
+            "start it, or check the network"
+            if is_connection_refused(trouble)
+            else "check the network, that its process runs, and that its disk does not hang"
+        )
+        yield Occurrence(
+            f"{_name(member)} has not answered the leader for {silent}{trouble}",
+            member_subject(member.id),
+            f"{remedy}; if it is lost for ever, run `quorate member remove {member.id}`",
+        )
+
+
+def _describe_link(link: LinkStatus) -> Occurrence:
+    return Occurrence(f"cannot reach node {link.to} ({link.trouble})", member_subject(link.to))
+
+
+@CLUSTER.finding(
+    "member-refused",
+    "warning",
+    cause="the node and another member refuse each other",
+    action="do what the refusal says; both nodes log it",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _member_refused(status: NodeStatus) -> Iterator[Occurrence]:
+    return (_describe_link(link) for link in status.links if link.is_refused)
+
+
+@CLUSTER.finding(
+    "member-unreachable",
+    "warning",
+    cause="a node that does not lead has no connection to another member; elections need one",
+    action="start that member, or check the network and its peer address",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _member_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.role != "leader":
+        for link in status.links:
+            if not (link.is_up or link.is_refused or link.trouble == LINK_NOT_MADE):
+                yield _describe_link(link)
+
+
+@CLUSTER.finding(
+    "follower-lagging",
+    "warning",
+    cause="a member answers, but lacks entries that were committed 15 s ago, or has been catching "
+    "up from far behind for 5 minutes",
+    action="check its disk, processor and network; if it receives one snapshot after another, "
+    "raise --max-raft-state",
+    delay_s=RESTART_S,
+)
+def _follower_lagging(status: NodeStatus) -> Iterator[Occurrence]:
+    for member in _followers(status):
+        stored = member.match_index or 0
+        if not member.is_in_touch or stored >= status.commit_index:
+            continue
+        cause = f"{_name(member)} does not keep up: it has stored entry {stored}"
+        cause += f" of {status.commit_index}"
+        if member.is_far_behind or status.is_moving_large_message:
+            yield Occurrence(cause, f"catch-up of node {member.id}", delay_s=CATCH_UP_S)
+        else:
+            progress = Progress(stored, status.commit_index)
+            yield Occurrence(cause, member_subject(member.id), progress=progress)
+
+
+@CLUSTER.finding(
+    "follower-slow",
+    "warning",
+    cause="a member takes more than half an election timeout to answer the leader",
+    action="use a faster connection, or a longer --election-timeout-ms on all nodes",
+    delay_s=RESTART_S,
+)
+def _follower_slow(status: NodeStatus) -> Iterator[Occurrence]:
+    for member in _followers(status):
+        if member.is_in_touch and (member.answer_ms or 0) > status.election_timeout_ms / 2 > 0:
+            yield Occurrence(
+                f"{_name(member)} takes {member.answer_ms} ms to answer, more than half an "
+                f"election timeout ({status.election_timeout_ms} ms)",
+                member_subject(member.id),
+                delay_s=0 if status.findings is None else None,  # an earlier release keeps no ages
+            )
+
+
+@CLUSTER.finding(
+    "no-spare-voter",
+    "warning",
+    cause="the cluster has several members, and stops if one more voter fails",
+    action="bring back the voters that are down or behind, or add voters until there are three",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _no_spare_voter(status: NodeStatus) -> Iterator[Occurrence]:
+    followers = _followers(status)
+    if not followers or any(each.is_promoting and each.is_in_touch for each in followers):
+        return
+    voters = [member for member in status.members if member.votes]
+    needed = len(voters) // 2 + 1
+    stored = sorted(_stored_by(voters, status), reverse=True)
+    stops = "the cluster stops if one more voter fails"
+    if len(voters) == needed:
+        learners = [member.id for member in followers if not member.votes]
+        yield Occurrence(
+            f"the cluster has only {'one voter' if needed == 1 else 'two voters'}, and stops if "
+            f"{'that' if needed == 1 else 'either'} fails",
+            action=f"three are needed: run `quorate member promote {learners[0]}`"
+            if learners
+            else "add a third with `quorate member add`",
+        )
+    elif len(stored) == needed:
+        yield Occurrence(
+            f"only {needed} of the {len(voters)} voters answer, and {stops}",
+            action="stop no other node until the missing voters are back or replaced",
+        )
+    elif len(stored) > needed and not status.is_moving_large_message:
+        if stored[needed] >= status.commit_index:
+            return
+        yield Occurrence(
+            f"only {needed} of the {len(voters)} voters keep up, and {stops}",
+            action="stop no other node until the voters that are behind have caught up",
+            progress=Progress(stored[needed], status.commit_index),
+        )
+
+
+def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
+    """Yields how far each voter that answers has stored the log. A catch-up counts as done."""
+    for voter in voters:
+        if voter.id == leader.id:
+            yield leader.last_index if leader.durable_index is None else leader.durable_index
+        elif voter.is_in_touch:
+            yield leader.commit_index if voter.is_far_behind else voter.match_index or 0
+
+
+# --------------------------------------------------------------------- addresses
+
+
+@CLUSTER.finding(
+    "address-unreachable",
+    "warning",
+    cause="the node hears no leader, and listens only where no other machine can connect",
+    action="correct its address or /etc/hosts, or give it --listen-peer and --listen-client",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
+    if _misses_leader(status) and is_hidden_from_peers(status):
+        others = [member.peer_address for member in status.members if member.id != status.id]
+        if advice := unreachable_reason(status, others):
+            # With options, a proxy may forward to the node; after a first term, it was reached.
+            is_sure = status.term == 0 and not status.has_listen_options
+            yield Occurrence(advice.cause, action=advice.action, delay_s=0 if is_sure else None)
+
+
+@CLUSTER.finding(
+    "address-outdated",
+    "warning",
+    cause="the members know the node by other addresses than it was started with",
+    action="run `quorate member set-address`, or start the node with its former addresses",
+)
+def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
+    is_catching_up = status.leader is not None and not status.configuration_is_committed
+    if not is_catching_up and (advice := change_to_tell(status)):
+        yield Occurrence(advice.cause, action=advice.action)
+
+
+# --------------------------------------------------------------------- the level
+
+
+@CLUSTER.finding(
+    "level-not-raised",
+    "notice",
+    cause="all members offer a later level than the cluster has",
+    action="when you no longer want a way back, run `quorate member raise-level`",
+    delay_s=RESTART_S,
+    is_evident=True,
+)
+def _level_not_raised(status: NodeStatus) -> Iterator[Occurrence]:
+    offered = status.latest_level
+    has_read_level = status.last_applied >= _FOUNDING_ENTRIES and not status.is_replaying
+    if (
+        status.level < offered
+        and has_read_level
+        and status.leader is not None
+        and all(member.latest_level == offered for member in status.members)
+    ):
+        yield Occurrence(
+            f"the cluster has level {status.level}, and all members offer level {offered}",
+            action=f"to use what level {offered} adds, run `quorate member raise-level`",
+        )

@@ -1,5 +1,113 @@
-"""Findings about a node's disk and snapshots."""
+"""Findings about a node's disk and snapshots.
 
-from quorate.node.findings.definition import Family
+A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`.
+"""
+
+from collections.abc import Iterator
+
+from quorate.node.durations import format_duration
+from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.status import NodeStatus
+from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
+from quorate.wire.resp_limits import MIB
 
 DISK = Family()
+
+_HANG_MS = 2000
+_SNAPSHOT_HANG_MS = 10_000
+"""One step of a snapshot may write the longest value, or remove a large file."""
+_LEAST_SLOW_WRITES = 3
+_LEAST_SLOW_MS = 3000
+"""Fewer or shorter slow writes happen on any disk that is shared."""
+_MUCH_SLOW_MS = 15_000
+"""A disk that stalls for this long in a minute is slow, however quick it is in between."""
+_RESERVE_BYTES = 256 * MIB
+
+
+@DISK.finding(
+    "disk-hangs",
+    "critical",
+    cause="a write to the node's log has not ended for 5 s",
+    action="check the disk and the kernel's log; if the disk is lost, replace the node",
+    delay_s=3,
+    is_evident=True,
+    prevents_serving=True,
+    prevents_restart=True,
+    prevents_failover=True,
+)
+def _disk_hangs(status: NodeStatus) -> Iterator[Occurrence]:
+    disk = status.disk
+    if disk.log_wait_ms >= _HANG_MS + disk.log_wait_bytes // SLOWEST_DISK_BYTES_PER_US // 1000:
+        yield Occurrence(f"its disk has not synced the log for {format_duration(disk.log_wait_ms)}")
+
+
+@DISK.finding(
+    "slow-disk",
+    "warning",
+    cause="most of the recent writes to the node's log took over 100 ms, or such writes took a "
+    "quarter of the last minute",
+    action="give the data directory a faster disk, or move other programs away from it",
+    delay_s=5,
+)
+def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
+    disk = status.disk
+    is_usual = 2 * disk.slow_writes > disk.recent_writes and disk.slow_ms >= _LEAST_SLOW_MS
+    if disk.slow_writes >= _LEAST_SLOW_WRITES and (is_usual or disk.slow_ms >= _MUCH_SLOW_MS):
+        yield Occurrence(
+            f"its disk took {disk.slow_ms // disk.slow_writes} ms on average for "
+            f"{disk.slow_writes} of the last {disk.recent_writes} syncs of the log"
+        )
+
+
+@DISK.finding(
+    "disk-filling",
+    "warning",
+    cause="the free space is less than twice snapshot and log, plus 256 MiB",
+    action="free or add space, but remove no file from the data directory; a node that cannot "
+    "write its log stops",
+)
+def _disk_filling(status: NodeStatus) -> Iterator[Occurrence]:
+    # A new snapshot is written beside the old one, while the log grows.
+    needed = 2 * (status.snapshot_bytes + status.raft_state_bytes) + _RESERVE_BYTES
+    free = status.disk.free_bytes
+    if free is not None and free < needed:
+        yield Occurrence(f"its disk has {free // MIB} MiB free, and should have {needed // MIB}")
+
+
+@DISK.finding(
+    "snapshot-hangs",
+    "critical",
+    cause="the disk has not finished a step of a snapshot for 10 s, and the log grows",
+    action="check the disk and the kernel's log; if the disk is lost, replace the node",
+    delay_s=1,  # a process that was stopped has yet to see that the step has ended
+    prevents_restart=True,
+    prevents_failover=True,
+)
+def _snapshot_hangs(status: NodeStatus) -> Iterator[Occurrence]:
+    if (wait_ms := status.disk.snapshot_wait_ms) >= _SNAPSHOT_HANG_MS:
+        yield Occurrence(f"a snapshot has waited for its disk for {format_duration(wait_ms)}")
+
+
+@DISK.finding(
+    "snapshot-failed",
+    "critical",
+    cause="the disk had no space for the last snapshot, and the log grows",
+    action="free or add disk space; the node tries again by itself",
+    prevents_failover=True,
+)
+def _snapshot_failed(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.snapshot_has_failed:
+        yield Occurrence("no snapshot can be taken, because its disk has no space for one")
+
+
+@DISK.finding(
+    "snapshot-lost",
+    "critical",
+    cause="the node waits for a snapshot from the leader, because it cannot read its own",
+    action="check its disk; the node serves again when a leader has sent a snapshot",
+    prevents_serving=True,
+    prevents_failover=True,
+)
+def _snapshot_lost(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.snapshot_is_lost:
+        yield Occurrence("its snapshot is lost, so it cannot lead or serve")

@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.node.findings.definition import Family, Occurrence
 from quorate.node.memory_plan import MemoryPlan
+from quorate.node.refusals import advice_on
 from quorate.node.status import NodeStatus
 from quorate.wire.resp_limits import MIB
 
 LIMITS = Family()
 
+_NEARLY_FULL = 0.9
 _MEMORY_TOLERANCE = 1.1
 """Machines of one size differ a little in the memory that they report."""
 
@@ -33,3 +35,66 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
         f"writes can fill its {status.memory_bytes // MIB} MiB and end it, because {cause}",
         action=f"{first}run `CONFIG SET maxmemory {safe // MIB}mb`{other}",
     )
+
+
+@LIMITS.finding(
+    "near-maxmemory",
+    "warning",
+    cause="the data takes more than 90 % of `maxmemory`; above it, writes are refused",
+    action="remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if "
+    "every node has the memory",
+)
+def _near_maxmemory(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.data_bytes > status.max_memory * _NEARLY_FULL > 0 and not status.is_replaying:
+        percent = 100 * status.data_bytes // status.max_memory
+        yield Occurrence(f"the data takes {percent} % of maxmemory")
+
+
+@LIMITS.finding(
+    "memory-filling",
+    "critical",
+    cause="the node's process takes more than 90 % of the memory that it may use",
+    action="give the node more memory, or remove keys and lower `maxmemory`",
+    delay_s=5,
+)
+def _memory_filling(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.resident_bytes > status.memory_bytes * _NEARLY_FULL > 0:
+        yield Occurrence(
+            f"its process takes {status.resident_bytes // MIB} of the "
+            f"{status.memory_bytes // MIB} MiB that it may use"
+        )
+
+
+@LIMITS.finding(
+    "limit-reached",
+    "warning",
+    cause="the node has refused a command at a limit in the last 10 minutes",
+    action="look for a program that is stuck; `quorate explain` names limit, command and client",
+)
+def _limit_reached(status: NodeStatus) -> Iterator[Occurrence]:
+    for each in status.refusals:
+        last = each.command.upper()
+        if each.client:
+            last = f"{last or 'one'} of {each.client}"
+        yield Occurrence(
+            f"it has refused {_count(each.count, 'command')} at the limit `{each.limit}`"
+            f"{last and f', last {last}'}",
+            each.limit,
+            advice_on(each.limit),
+        )
+
+
+@LIMITS.finding(
+    "connections-refused",
+    "warning",
+    cause="the node has refused a client at --max-connections in the last 10 minutes",
+    action="find with `CLIENT LIST` which program has many; if they are needed, raise "
+    "--max-connections and the limit on open files",
+)
+def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
+    if count := status.refused_connections:
+        yield Occurrence(f"it has refused {_count(count, 'connection')} at --max-connections")
+
+
+def _count(number: int, noun: str) -> str:
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 
+from quorate.node.findings.catalogue import FINDINGS, findings_of
 from quorate.node.status import NodeStatus
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.web.messages import HttpError
@@ -34,10 +35,16 @@ async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str
 
 
 def _known_obstacle(status: NodeStatus) -> str | None:
-    if status.snapshot_is_lost or status.snapshot_receiving is not None:
+    """Names a finding by its definition: its own words may have addresses and paths."""
+    names = {each.name for each in findings_of(status) if each.prevents_serving}
+    # Without a leader there may be a more exact reason.
+    for finding in sorted(FINDINGS, key=lambda finding: finding.name == "no-leader"):
+        if finding.name in names:
+            return f"{finding.cause} [{finding.name}]"
+    if status.snapshot_receiving is not None:
         return "the node waits for a snapshot from the leader"
     if status.snapshot_restoring is not None:
         return "the node is restoring a snapshot"
     if all(member.id != status.id for member in status.members):
         return "the node is not a member of the cluster"
-    return "the node knows no leader" if status.leader is None else None
+    return None

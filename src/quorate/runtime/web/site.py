@@ -79,7 +79,7 @@ class Site:
         """Answers a request; see `Route`."""
         path = request.path
         if path in {"/livez", "/readyz"}:
-            _check_method(request, "GET", "HEAD")
+            _check_method(request, "GET", "HEAD", "OPTIONS")  # HAProxy's default
             return text_response("alive") if path == "/livez" else await self._readiness(request)
         check_transport(request, self._tls)
         if path in self._assets:

@@ -4,33 +4,31 @@ import { read } from "./api.js";
 import { chart } from "./chart.js";
 import { h, show } from "./dom.js";
 import { duration, number, size } from "./format.js";
-import { facts, sentence } from "./parts.js";
+import { badge, facts, sentence } from "./parts.js";
 import { membersOf } from "./roles.js";
 
-// Under load, some entries are always on their way.
-const ORDINARY = /^not committed yet: \d\d? entr|is \d\d? entr(y|ies) behind, and catching up$/;
+// A line of `quorate explain` with a finding: its severity, its text and its name.
+const FINDING = /^(critical|warning|notice): (.*) \[([\w-]+)\]$/s;
+const TONES = { critical: "bad", warning: "warn", notice: "plain" };
 
-const STUCK = [
-  "the leader has not committed what it had in its log more than a second ago",
-  "  check the disks of the nodes, and the network between them",
-];
+function item(line) {
+  const [, severity, text, name] = FINDING.exec(line) ?? [];
+  if (!name) return h(line.startsWith(" ") ? "li.advice" : "li", sentence(line.trim()));
+  return h("li.finding", badge(TONES[severity], `${severity}: ${name}`), h("p", sentence(text)));
+}
 
-const banner = (tone, heading, findings) =>
-  h(`section.verdict.${tone}`,
-    h("h1", { "aria-live": "polite" }, heading),
-    h("ul", findings.map((line) => h(line.startsWith(" ") ? "li.advice" : "li", sentence(line.trim())))));
+const banner = (tone, heading, lines) =>
+  h(`section.verdict.${tone}`, h("h1", { "aria-live": "polite" }, heading), h("ul", lines.map(item)));
 
-/** Nodes whose disks hang still answer each other, so only two looks at the leader show it. */
-const isStuck = (before, leader) => leader && before?.term === leader.term && leader.commit_index < before.last_index;
-
-function verdict(cluster, members, writesAreStuck) {
-  if (!cluster.serves) return banner("bad", "The cluster does not serve", cluster.findings);
-  const findings = cluster.findings.filter((line) => !ORDINARY.test(line));
-  if (writesAreStuck) return banner("bad", "Writes do not complete", [...findings, ...STUCK]);
+function verdict({ serves, findings: lines }, members) {
+  const findings = lines.map((line) => FINDING.exec(line) ?? []);
+  if (findings.some(([, , , name]) => name === "writes-stalled")) return banner("bad", "Writes do not complete", lines);
+  if (!serves) return banner("bad", "The cluster does not serve", lines);
+  const tone = findings.some(([, severity]) => severity === "critical") ? "bad" : "warn";
   const missing = members.filter((member) => member.isMissing).length;
-  if (missing) return banner("warn", `The cluster serves without ${missing} of its ${members.length} nodes`, findings);
-  if (findings.length > 1) return banner("warn", "The cluster serves", findings);
-  return banner("good", "The cluster serves", [findings[0].replace(/(: nothing is wrong)?$/, ": nothing is wrong")]);
+  if (missing) return banner(tone, `The cluster serves without ${missing} of its ${members.length} nodes`, lines);
+  const isWell = findings.slice(1).every(([, severity]) => severity === "notice");
+  return banner(isWell ? "good" : tone, "The cluster serves", lines);
 }
 
 function nodeCard({ id, role, status, client_address }, ownId) {
@@ -50,15 +48,13 @@ function nodeCard({ id, role, status, client_address }, ownId) {
 export function overview({ root, session, history, poll, onMetrics }) {
   const [summary, charts] = [h("div.stack"), h("div.halves")];
   root.append(summary, charts);
-  let leader = null;
   poll(1500, async () => {
     const cluster = await read("cluster").catch((error) => {
       show(summary, banner("plain", "The state of the cluster is unknown", []));
       throw error;
     });
-    const [members, before] = [membersOf(cluster), leader];
-    leader = members.find((member) => member.leads)?.status;
-    show(summary, verdict(cluster, members, isStuck(before, leader)),
+    const members = membersOf(cluster);
+    show(summary, verdict(cluster, members),
       h("div.columns", members.map((member) => nodeCard(member, session.node))));
   });
   onMetrics((error) => {
