@@ -98,13 +98,16 @@ class World:
         client.close()
 
     def collect(self):
-        for client, sent in self.clients.items():
+        for client, sent in list(self.clients.items()):
             waiting = iter([command for command in sent if not command.is_answered])
             for reply in client.take_replies():
                 next(waiting).answer(reply)
                 self.replied_at[client] = self.cluster.now
             oldest = next(waiting, None)
-            if oldest is not None:  # its time begins when its turn comes, at the latest here
+            if client.is_closed:  # by a node that cannot serve
+                assert oldest is None
+                del self.clients[client]
+            elif oldest is not None:  # its time begins when its turn comes, at the latest here
                 began = max(oldest.at, self.replied_at.get(client, 0))
                 assert self.cluster.now < began + LIMITS.command_timeout_us
 
@@ -162,9 +165,10 @@ def test_call_takes_effect_once(seed):
         cluster.heal()
         cluster.run(3 * SECOND)
         answers[seq] = {str(reply) for sender in senders for reply in sender.take_replies()}
-    opener.send("GET", "k")
+    reader = cluster.leader.connect()
+    reader.send("GET", "k")
     cluster.settle()
-    assert opener.take_replies() == ["".join(f"<{seq}>" for seq in range(1, 16)).encode()]
+    assert reader.take_replies() == ["".join(f"<{seq}>" for seq in range(1, 16)).encode()]
     lengths = {len("".join(f"<{number}>" for number in range(1, seq + 1))) for seq in answers}
     for replies in answers.values():
         known = {reply for reply in replies if not reply.startswith(("UNKNOWN", "NOTEXECUTED"))}

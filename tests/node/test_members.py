@@ -197,13 +197,14 @@ def test_removed_node_redirects_clients(
     cluster,
 ):
     removed, leader = cluster.followers[0], cluster.leader
-    waiting, other = removed.connect(), removed.connect()
+    waiting = removed.connect()
     assert ask(cluster, waiting, "APPEND", "k", "x") == "1"
     assert ask(cluster, leader.connect(), "QUORATE.MEMBER", "REMOVE", removed.me) == "OK"
     waiting.send("APPEND", "k", "x")
     waiting.send("GET", "k")
     cluster.collect()
     removed.node.removed()
+    other = removed.connect()
     for words in (("APPEND", "k", "y"), ("GET", "k"), ("ONCE", 4, 1, 0, "SET", "k", "v")):
         answer = ask(cluster, other, *words)
         assert answer == "NOTLEADER this node was removed from the cluster: use another one"

@@ -116,7 +116,7 @@ def test_an_outage_shows_without_a_majority(cluster):
     writer.send_raw(encode("SET", "k", "v") * 3)
     reader.send("GET", "k")
     cluster.run(4 * SECOND)
-    writer.send("SET", "k", "v")
+    old.connect().send("SET", "k", "v")
     cluster.run(4 * SECOND)
     metrics = metrics_of(cluster, old)
     errors = {"UNKNOWN": 3, "UNAVAILABLE": 1, "NOTEXECUTED": 1}

@@ -14,6 +14,8 @@ from quorate.wire.announcement import LEVELS
 
 SECOND = 1_000_000
 TIMEOUT = NodeLimits().command_timeout_us
+UNTIL_SHED = 5 * SECOND
+"""By then a node without a leader has shed its clients; later ones get their whole timeout."""
 UNKNOWN = b"-UNKNOWN the outcome is unknown: it may have been executed, once\r\n"
 NOT_EXECUTED = b"-NOTEXECUTED it did not reach a log in time, and will never be executed\r\n"
 UNAVAILABLE = b"-UNAVAILABLE the read could not be confirmed in time\r\n"
@@ -52,7 +54,7 @@ def test_no_leader_means_not_executed(
 ):
     survivor = cluster.followers[0]
     stop_all_but(cluster, survivor.me)
-    cluster.run(2 * SECOND)  # by now it knows that there is no leader
+    cluster.run(UNTIL_SHED)
     clients = [survivor.connect() for _ in range(4)]
     clients[0].send("SET", "k", "v")
     clients[1].send("GET", "k")
@@ -334,7 +336,7 @@ def test_other_connections_do_not_delay(cluster, last):
     # other connections. Its timeout still ends before theirs.
     survivor = cluster.followers[0]
     stop_all_but(cluster, survivor.me)
-    cluster.run(2 * SECOND)
+    cluster.run(UNTIL_SHED)
     first, others = survivor.connect(), survivor.connect()
     first.send("GET", "k")
     first.send("SET", "k", "v")
@@ -356,8 +358,9 @@ def test_late_write_times_out_in_time(
     cluster,
 ):
     follower = cluster.followers[0]
-    late, others = follower.connect(), follower.connect()
     cluster.holds = lambda packet: packet.to == follower.me  # neither reads nor writes end
+    cluster.run(UNTIL_SHED)
+    late, others = follower.connect(), follower.connect()
     late.send("GET", "k")
     late.send("APPEND", "k", "late")
     cluster.run(1000)
@@ -417,7 +420,7 @@ def test_restart_ends_earlier_session(cluster):
 def test_expired_session_reports_unknown():
     cluster = Cluster(
         session_limits=SessionLimits(ttl_ms=2000),
-        limits=NodeLimits(session_keepalive_us=SECOND),
+        limits=NodeLimits(session_keepalive_us=SECOND, command_timeout_us=10 * SECOND),
     )
     cluster.run_until_led()
     follower = cluster.followers[0]

@@ -416,3 +416,17 @@ def test_pipeline_that_stalls_is_answered_before_it_is_sent_again():
     (reply,) = await_replies(cluster, client, turn_us=100_000)
     assert str(reply).startswith("UNKNOWN")
     assert cluster.now - answered_at < 5 * SECOND
+
+
+def test_a_long_command_sheds_no_client(cluster):
+    waiting = [sending(server, encode("GET", "a")) for server in cluster.up]
+    cluster.settle()
+    write_for(cluster, cluster.leader, 8)
+    for _ in range(10):
+        cluster.step(TURN_US)
+    for client in waiting:
+        client.send("GET", "a")
+    step_until(cluster, lambda: cluster.now > cluster.timer.until)
+    cluster.run(SECOND)
+    assert [client.take_replies() for client in waiting] == [[None, b"1"]] * 3
+    assert not any(client.is_closed for client in waiting)

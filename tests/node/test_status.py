@@ -158,6 +158,7 @@ def test_the_status_of_each_node(cluster):
             "max_memory": 0,
             "is_replaying": False,
             "clock_ms": 0,
+            "obstacle": "",
             "quarantine": None,
             "findings": [],
         }

@@ -223,6 +223,13 @@ _STOP_MARGIN_S = 6.0
     help="The longest time that a client's command waits for its result.",
 )
 @click.option(
+    "--shed-with-loading",
+    is_flag=True,
+    envvar="QUORATE_SHED_WITH_LOADING",
+    help="While this node cannot serve, answer the first command on data of a new connection with "
+    "LOADING and close it. For programs that reconnect for ever but end at other errors.",
+)
+@click.option(
     "--max-connections",
     type=WholeNumber(min=1),
     default=_LIMITS.max_connections,

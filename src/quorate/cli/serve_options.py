@@ -73,6 +73,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     election_timeout_ms: int
     heartbeat_ms: int
     command_timeout_s: float
+    shed_with_loading: bool
     max_connections: int
     max_key_bytes: int
     max_value_bytes: int
@@ -147,6 +148,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
             snapshots=SnapshotSettings(max_raft_state=options.max_raft_state),
             limits=NodeLimits(
                 command_timeout_us=round(options.command_timeout_s * 1_000_000),
+                sheds_with_loading=options.shed_with_loading,
                 max_connections=options.max_connections,
                 max_key_bytes=options.max_key_bytes,
                 max_value_bytes=min(options.max_value_bytes, DEFAULT_MAX_VALUE_BYTES),

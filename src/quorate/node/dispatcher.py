@@ -31,6 +31,7 @@ from quorate.node.ready import GatewayReady
 from quorate.node.request_sizes import MANY_WORDS, pending_bytes
 from quorate.node.requests import Request, Write
 from quorate.node.retry_notice import RetryNotice
+from quorate.node.serving.shedding import LOADING, Shedding
 from quorate.node.transactions import QUEUED, WATCHED_BYTES, Queue
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
@@ -44,6 +45,7 @@ class Dispatcher:
     Attributes:
         killed: the ids of connections that the gateway has to end at once.
         retry_notice: for the log.
+        shedding: of the clients, when the node cannot serve.
     """
 
     def __init__(
@@ -62,6 +64,7 @@ class Dispatcher:
     ) -> None:
         self.killed: list[int] = []
         self.retry_notice = RetryNotice()
+        self.shedding = Shedding(connections, may_use_loading=limits.sheds_with_loading)
         self._replica = replica
         self._commands = commands
         self._logins = commands.logins
@@ -98,6 +101,7 @@ class Dispatcher:
     def forget(self, connection: Connection) -> None:
         """Drops what a disconnected client has begun on this node, and notes a lost reply."""
         self._backups.forget(connection)
+        self.shedding.forget(connection.id)
         self._local_calls.pop(connection.id, None)
         if connection.id in self._long_requests:
             self._long_requests.pop(connection.id).cancel()
@@ -171,18 +175,9 @@ class Dispatcher:
             return
         command = find_command(arguments, self._parser.level)
         connection.command = command.name
-        if not (state.is_trusted and command.run is not None):
-            if not self._guard.admits(connection, command, arguments, now):
-                return
-            if command.name == "acl" and connection.clearance.has_changed_users:
-                self._change_users(connection, command, arguments, now)
-                return
-            if command.name == "debug" and self._replica.jobs.is_busy:  # `STATE` needs the state
-                self._holds.delay(connection, now + 1, is_stranger=False)
-                return
-            if command.name == "quorate.backup":
-                self._back_up(connection, command, arguments, now)
-                return
+        is_usual = state.is_trusted and command.run is not None and not self.shedding.uses_loading
+        if not is_usual and self._intercepts(connection, command, arguments, now):
+            return
         size = pending_bytes(arguments)
         request = self._parser.parse(command, arguments, state, size)
         if self._monitors.count:
@@ -206,6 +201,27 @@ class Dispatcher:
         else:
             connection.answer(self._execute_local(command, arguments, connection, now))
             connection.measure_answer(command, arguments, size, now)
+
+    def _intercepts(
+        self, connection: Connection, command: Command, words: list[bytes], now: int
+    ) -> bool:
+        """Handles or holds a request that does not go to the parser; returns whether it has."""
+        if self.shedding.gets_loading(connection, command) and not self._logins.is_stranger(
+            connection.state
+        ):
+            connection.unread.clear()
+            connection.final_reply = LOADING
+        elif not self._guard.admits(connection, command, words, now):
+            pass
+        elif command.name == "acl" and connection.clearance.has_changed_users:
+            self._change_users(connection, command, words, now)
+        elif command.name == "debug" and self._replica.jobs.is_busy:  # `STATE` needs the state
+            self._holds.delay(connection, now + 1, is_stranger=False)
+        elif command.name == "quorate.backup":
+            self._back_up(connection, command, words, now)
+        else:
+            return False
+        return True
 
     def _add(
         self,

@@ -29,6 +29,7 @@ from quorate.node.read_queue import ReadQueue
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.node.script_log import ScriptLog
+from quorate.node.serving.watch import PROBE_TICKET, ServingWatch
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
@@ -52,6 +53,7 @@ class Gateway:
 
     Attributes:
         meter: of the node.
+        watch: gets the report on its read; set by the node.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class Gateway:
         self._commands = commands
         self._statistics = commands.statistics
         self.meter: Meter = commands.meter
+        self.watch: ServingWatch | None = None
         self._monitors = commands.meter.monitors
         self._limits = limits
         self._parser = Parser(limits)
@@ -78,6 +81,7 @@ class Gateway:
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
+        self._abandons_waiting = False
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
@@ -222,6 +226,21 @@ class Gateway:
         """Gives no request more time from now on, because the node is about to end."""
         self._pending.leave()
 
+    @property
+    def waiting_since(self) -> int | None:
+        """When the timeout of the oldest request began; None if everything is answered."""
+        return self._pending.waiting_since
+
+    def begin_shedding(self) -> None:
+        """Lets the requests that wait time out now, and closes each connection once it is idle."""
+        self._abandons_waiting = True
+        self._dispatcher.shedding.begin()
+
+    def end_shedding(self) -> None:
+        """Keeps the remaining connections, because the node serves again."""
+        self._abandons_waiting = False
+        self._dispatcher.shedding.end()
+
     def withhold_data(self, refusal: bytes, now: int) -> None:
         """Lets no client get anything more that comes from the state; `advance` needs the refusal.
 
@@ -322,6 +341,9 @@ class Gateway:
 
     def end_turn(self, ready: GatewayReady) -> None:
         """Gives the driver the answered requests, to measure when it sends the replies."""
+        if self._dispatcher.shedding.leaving:
+            for connection in self._dispatcher.shedding.take_idle():
+                self.finish_connection(connection.id)
         answers = self.meter.answers
         if answers.slots:
             ready.answered, answers.slots = answers.slots, []
@@ -343,11 +365,13 @@ class Gateway:
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
-        if report.ticket < 0:
+        if report.ticket > PROBE_TICKET:
+            self._pending.take_report(report, now)
+        elif report.ticket < PROBE_TICKET:
             self._known.mark_caught_up()
             self._holds.read_ready(report.ticket)
-        else:
-            self._pending.take_report(report, now)
+        elif self.watch is not None:
+            self.watch.read_confirmed(now)
 
     def question_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
@@ -402,6 +426,7 @@ class Gateway:
         # In the middle of a report, no request may time out or be submitted again.
         is_reporting = self._reporter.is_paused
         if not is_reporting:
+            is_hopeless, self._abandons_waiting = is_hopeless or self._abandons_waiting, False
             self._pending.expire(
                 now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
             )
@@ -450,6 +475,7 @@ class Gateway:
         """Whether there is nothing to do for any client: so it is on most followers."""
         return (
             not self._active
+            and not self._abandons_waiting
             and not self._dispatcher.has_effects
             and not self._wanting_room
             and self._memory.deadline() is None

@@ -124,7 +124,7 @@ class Guard:
                 or name in CHANGES
                 or (name == "config|set" and sets_cluster_setting(words, self._parser.level))
             )
-            is_of_cluster = is_write or command.run is not None or name in _OF_THE_CLUSTER
+            is_of_cluster = is_write or needs_cluster(command)
             is_doubtful = (
                 denial is not None
                 or not is_final
@@ -260,6 +260,11 @@ class Guard:
         else:
             connection.unread.clear()
             connection.closing = True
+
+
+def needs_cluster(command: Command) -> bool:
+    """Whether a command reads or writes the data."""
+    return command.run is not None or command.name in _OF_THE_CLUSTER
 
 
 def _executes_user_commands(command: Command, state: ConnectionState) -> bool:

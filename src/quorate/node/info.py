@@ -7,6 +7,7 @@ from quorate.node.status import NodeStatus, SnapshotProgress, Statistics
 
 REDIS_VERSION = "7.2.0"
 """The release of Redis that the commands follow. Programs use what that release has."""
+_UNABLE = {"role": "slave", "master_link_status": "down"}
 
 
 def describe(
@@ -54,7 +55,7 @@ def describe(
         },
         "Persistence": _persistence(status),
         "Replication": {
-            "role": "master",
+            **(_UNABLE if status.obstacle else {"role": "master"}),
             "connected_slaves": 0,
             "raft_role": status.role,
             "raft_term": status.term,

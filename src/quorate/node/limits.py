@@ -47,6 +47,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         retry_delay_us: pause before a refused operation is submitted again.
         session_keepalive_us: the longest time in which the node does not use its own session.
         debug_sleep_us: how long `DEBUG SLEEP` may block the node; 0 refuses `DEBUG`.
+        sheds_with_loading: see `Shedding.gets_loading`.
         fitted: the limits that suit the node's memory; see `at_level`.
     """
 
@@ -75,6 +76,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     retry_delay_us: int = 20_000
     session_keepalive_us: int = 300_000_000
     debug_sleep_us: int = 0
+    sheds_with_loading: bool = False
     fitted: "NodeLimits | None" = None
 
     def __post_init__(self) -> None:

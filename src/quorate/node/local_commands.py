@@ -105,9 +105,7 @@ class LocalCommands:
             reply = call.execute(arguments)
             killed = tuple(call.killed)
         elif command.name == "hello":
-            reply = self.logins.hello(
-                arguments, connection, now, level, self._overview.info.version
-            )
+            reply = self.logins.hello(arguments, connection, now, level, self._overview)
         elif command.name == "auth":
             reply = self.logins.auth(arguments, connection, now, level)
         elif command.name == "acl":
@@ -157,6 +155,10 @@ class LocalCommands:
             case "quorate.level":
                 is_raised = self._level.raise_to_latest(now, leader_address=leader_address)
                 return OK if is_raised else SimpleString("The cluster has the latest level")
+            case "quorate.member" if arguments[1].upper() == b"HEAL":
+                is_quarantined = self._overview.quarantine is not None
+                self._overview.healing.order(arguments[2:], is_quarantined=is_quarantined)
+                return OK
             case "quorate.member":
                 self._members.execute(arguments, now, leader_address=leader_address)
                 return OK

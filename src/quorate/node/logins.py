@@ -17,6 +17,7 @@ from quorate.node.connection_state import ConnectionState, Login
 from quorate.node.denials import Denials
 from quorate.node.failed_logins import FailedLogins
 from quorate.node.known_users import KnownUsers
+from quorate.node.overview import Overview
 from quorate.node.requests import printable
 from quorate.wire.resp_reply import RespVersion
 
@@ -56,9 +57,9 @@ class Logins:
         return OK
 
     def hello(
-        self, words: Arguments, connection: Connection, now: int, level: int, version: str
+        self, words: Arguments, connection: Connection, now: int, level: int, overview: Overview
     ) -> Reply:
-        """Executes `HELLO`, and answers with this version of the server."""
+        """Executes `HELLO`, and describes the node."""
         state = connection.state
         protocol = _protocol_version(words[1]) if len(words) > 1 else state.protocol
         name, _ = _hello_options(words[2:])
@@ -75,11 +76,11 @@ class Logins:
             state.name = name
         return {
             "server": "quorate",
-            "version": version,
+            "version": overview.info.version,
             "proto": protocol,
             "id": connection.id,
             "mode": "standalone",
-            "role": "master",
+            "role": "replica" if overview.obstacle else "master",
             "modules": [],
         }
 

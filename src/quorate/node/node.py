@@ -29,6 +29,7 @@ from quorate.node.ready import GatewayReady, NodeReady
 from quorate.node.results import QUARANTINED, REMOVED, encode_not_leader
 from quorate.node.server_commands import ServerCommands
 from quorate.node.service import TABLE, Service
+from quorate.node.serving.watch import ServingWatch
 from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo, NodeStatus
 from quorate.raft.core import Raft
@@ -162,6 +163,13 @@ class Node:
         )
         if self.raft.current_term > 0:
             self.gateway.restarted(now)
+        self._watch = self.gateway.watch = ServingWatch(
+            self.replica,
+            command_timeout_us=settings.limits.command_timeout_us,
+            election_timeout_us=election_timeout_us,
+        )
+        # The program around another state machine has no other node to go to.
+        self._may_shed = service is TABLE and self._raft_settings.forwarding
         self._is_leaving = False
         self._was_removed = False
         self._hopeless_at: int | None = None
@@ -206,7 +214,8 @@ class Node:
 
         Clients whose commands are on their way to the leader still get their answers.
         """
-        self._was_removed = True
+        self._was_removed = self.overview.healing.was_removed = True
+        self._note_obstacle()
 
     def quarantine(self, cause: str, now: int) -> None:
         """Stops using this node's state for anything but its own snapshots, also after restarts.
@@ -225,6 +234,7 @@ class Node:
         self.overview.quarantine = quarantine
         self.replica.become_caretaker()
         self.gateway.withhold_data(QUARANTINED, now)
+        self._note_obstacle()
 
     def leave(self) -> None:
         """Prepares the end of this server.
@@ -252,6 +262,7 @@ class Node:
         if self._unsaved_quarantine is not None:
             return now
         due = earliest(self.replica.deadline(), self.gateway.deadline(now))
+        due = earliest(due, self._watch.deadline)
         if self._hopeless_at is None or self.gateway.is_idle:
             return due
         return earliest(due, self._hopeless_at)
@@ -277,12 +288,14 @@ class Node:
         while True:
             if reports := replica.take_reports(now):
                 gateway.take_reports(reports, now)
+            is_due = now >= self._watch.check_at or self.raft.leader is None
+            has_probe = is_due and self._check_serving(now)
             if level_may_change:
                 gateway.level = self.level.for_clients
                 gateway.fit_limits(replica.coming_level)
             if not self._default_limit.is_settled:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
-            has_reads = gateway.advance(
+            has_reads = has_probe | gateway.advance(
                 clients,
                 now,
                 can_submit=submits and self._has_leader and replica.has_room,
@@ -301,6 +314,27 @@ class Node:
             self.meter.note_leader(self.raft.current_term)
         quarantine, self._unsaved_quarantine = self._unsaved_quarantine, None
         return NodeReady(replica.take_ready(now), clients, quarantine)
+
+    def _check_serving(self, now: int) -> bool:
+        """Begins or ends the shedding of clients; returns whether the replica got a new read."""
+        if not self._may_shed:
+            return False
+        has_probe = self._watch.check(now, waiting_since=self.gateway.waiting_since)
+        self._note_obstacle()
+        return has_probe
+
+    def _note_obstacle(self) -> None:
+        if self.overview.quarantine is not None:
+            obstacle = "quarantined"
+        elif self._was_removed:
+            obstacle = "removed"
+        else:
+            obstacle = "unconfirmed" if self._watch.is_unable else ""
+        before, self.overview.obstacle = self.overview.obstacle, obstacle
+        if before and not obstacle:
+            self.gateway.end_shedding()
+        elif obstacle and not before and self._may_shed:
+            self.gateway.begin_shedding()
 
     @property
     def _has_leader(self) -> bool:

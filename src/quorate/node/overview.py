@@ -12,7 +12,8 @@ from quorate.kv.replies import Reply
 from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
-from quorate.node.refusals import Refusals
+from quorate.node.refusals import Refusals, RefusalStatus
+from quorate.node.serving.healing import Healing
 from quorate.node.status import (
     LINK_NOT_MADE,
     ArchiveStatus,
@@ -62,7 +63,9 @@ class Overview:
         refusals: set by the node.
         disk: set by the node.
         read_origin: set by the node; returns the cluster's origin once that is final.
+        obstacle: see `NodeStatus`; set by the node.
         quarantine: set by the node.
+        healing: the end of the quarantine.
         findings: updated with each status.
     """
 
@@ -79,7 +82,10 @@ class Overview:
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.refusals = Refusals()
         self.disk = DiskMeter()
+        self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
+        self.obstacle = ""
         self.quarantine: Quarantine | None = None
+        self.healing = Healing(info.data_id)
         self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
         self.findings = FindingTracker()
         self._replica = replica
@@ -111,6 +117,13 @@ class Overview:
         """Where clients reach the leader, if that is known."""
         leader = self._raft.leader
         return None if leader is None else self.client_address(leader)
+
+    @property
+    def master_address(self) -> str | None:
+        """Where Sentinel clients are sent: here, or else to another node that leads."""
+        if not self.obstacle:
+            return self.info.client_address
+        return None if self._raft.is_leader else self.leader_address
 
     @property
     def servers(self) -> tuple[int | str, ...]:
@@ -213,6 +226,7 @@ class Overview:
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),
+            obstacle=self.obstacle,
             quarantine=self.quarantine,
             level=self._level.present,
             latest_level=self._level.offered,

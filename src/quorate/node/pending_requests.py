@@ -107,6 +107,13 @@ class PendingRequests:
         """Whether everything is answered."""
         return not self._unanswered
 
+    @property
+    def waiting_since(self) -> int | None:
+        """When the timeout of the oldest request began; None if everything is answered."""
+        if not self._unanswered:
+            return None
+        return next(iter(self._unanswered)).deadline - self._limits.command_timeout_us
+
     def is_quiet(self, now: int, *, can_submit: bool) -> bool:
         """Whether everything is answered, and this node's own session needs nothing either.
 
@@ -431,14 +438,12 @@ class PendingRequests:
         self._is_busy = self._replica.is_working(now)
         if self._is_busy:
             self._busy_at = now
-        if refusal is not None and not finishes_begun:
-            self._abandon_all(write_refusal=refusal, read_refusal=refusal)
-        elif refusal is None and is_hopeless:
-            self._abandon_all(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
-        else:
-            if refusal is not None:
-                self._refuse_not_submitted(refusal)
-            self._abandon_due(now)
+        if refusal is not None:
+            self._refuse(refusal)
+        elif is_hopeless:
+            while self._unanswered:
+                self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
+        self._abandon_due(now)
         for lost in self._reads_with_writes.take_lost(self._own_session.session):
             del self._unanswered[lost.slot]
             self._abandon(
@@ -515,11 +520,7 @@ class PendingRequests:
         writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
         return now < slot.arrived_at + timeout_us + writing_us
 
-    def _abandon_all(self, *, write_refusal: bytes, read_refusal: bytes) -> None:
-        while self._unanswered:
-            self._abandon_first(write_refusal=write_refusal, read_refusal=read_refusal)
-
-    def _refuse_not_submitted(self, refusal: bytes) -> None:
+    def _refuse(self, refusal: bytes) -> None:
         for slot, pending in list(self._unanswered.items()):
             if slot in self._unanswered and self._is_refused(pending):
                 del self._unanswered[slot]
@@ -529,6 +530,8 @@ class PendingRequests:
         match pending:
             case PendingWrite(seq=number) | PendingCall(submissions=number):
                 return not self._finishes_begun or number == 0
+            case PendingQuestion():  # needs neither this node's state nor a leader
+                return False
             case _:
                 return True
 

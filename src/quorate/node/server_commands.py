@@ -16,7 +16,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.meter import Meter
 from quorate.node.metrics import Sources, describe_metrics
 from quorate.node.overview import NodeView, Overview
-from quorate.node.sentinel import sentinel
+from quorate.node.serving.sentinel import role, sentinel
 from quorate.node.status import NodeStatus, Statistics
 from quorate.replica.replica import Replica
 
@@ -87,7 +87,7 @@ class ServerCommands:
             case "wait":
                 return self._wait(words)
             case "role":
-                return [b"master", look().status.commit_index, []]
+                return role(self._overview, self._replica.raft.commit_index)
             case "sentinel":
                 return sentinel(words, self._overview)
             case _:

@@ -219,6 +219,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         max_memory: the cluster's limit on that; 0 for none.
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
+        obstacle: why it sends its clients to other nodes; empty if it does not.
         quarantine: why it does not serve its data until it is healed; None if it may.
         cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
             is, and in a cluster of an earlier release before level 7.
@@ -279,6 +280,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     max_memory: int = 0
     is_replaying: bool = False
     clock_ms: int = 0
+    obstacle: str = ""
     quarantine: Quarantine | None = None
     cluster_identity: str = ""
     predecessors: tuple[Predecessor, ...] = ()

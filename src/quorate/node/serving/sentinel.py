@@ -2,7 +2,8 @@
 
 Such a client has the addresses of several sentinels, asks one that answers for the master of a
 service, and connects to it. Every node of Quorate takes reads and writes. So each one answers as a
-sentinel of the service `mymaster`, and names itself as the master: it lives, since it has answered.
+sentinel of the service `mymaster`, and names itself as the master. A node that cannot serve names
+the leader, or no master, after which the client asks the next sentinel.
 """
 
 from quorate.clerk.addresses import parse_address
@@ -18,8 +19,8 @@ SERVICE = b"mymaster"
 
 
 _HELP = {
-    "GET-MASTER-ADDR-BY-NAME <name>": "Return the address of this node, for the name mymaster.",
-    "MASTER <name>": "Return this node as the master.",
+    "GET-MASTER-ADDR-BY-NAME <name>": "Return the address of the master mymaster.",
+    "MASTER <name>": "Return the master: this node, if it can serve.",
     "MASTERS": "The same in a list.",
     "REPLICAS <name>": "Return an empty list, since every node is a master.",
     "SENTINELS <name>": "Return the other nodes.",
@@ -31,8 +32,9 @@ def sentinel(words: Arguments, overview: Overview) -> Reply:
     subcommand, arguments = words[1].upper(), words[2:]
     if subcommand == b"HELP":
         return help_on("SENTINEL", _HELP)
+    master = overview.master_address
     if subcommand == b"MASTERS" and not arguments:
-        return [_master(overview)]
+        return [] if master is None else [_master(master, overview)]
     if subcommand not in {
         b"GET-MASTER-ADDR-BY-NAME",
         b"MASTER",
@@ -46,11 +48,13 @@ def sentinel(words: Arguments, overview: Overview) -> Reply:
         raise CommandError(f"wrong number of arguments for 'sentinel|{name}' command")
     is_known = arguments[0] == SERVICE
     if subcommand == b"GET-MASTER-ADDR-BY-NAME":
-        return [*_address(overview.info.client_address)] if is_known else NULL_ARRAY
+        return [*_address(master)] if is_known and master is not None else NULL_ARRAY
     if not is_known:
         raise CommandError("No such master with that name")
     if subcommand == b"MASTER":
-        return _master(overview)
+        if master is None:
+            raise CommandError("No such master with that name")
+        return _master(master, overview)
     if subcommand == b"SENTINELS":
         return [
             _server(address, "sentinel")
@@ -58,6 +62,15 @@ def sentinel(words: Arguments, overview: Overview) -> Reply:
             if isinstance(address, str) and address != overview.info.client_address
         ]
     return []  # no node is less than a master
+
+
+def role(overview: Overview, commit_index: int) -> Reply:
+    """Executes `ROLE`. A node that cannot serve is a replica without a link to its master."""
+    if not overview.obstacle:
+        return [b"master", commit_index, []]
+    master = overview.master_address
+    host, port = ("?", 0) if master is None else parse_address(master)
+    return [b"slave", host, port, b"connect", -1]
 
 
 def _address(text: str) -> tuple[str, str]:
@@ -70,9 +83,9 @@ def _server(address: str, flags: str) -> dict[str, Reply]:
     return {"name": address, "ip": host, "port": port, "runid": "", "flags": flags}
 
 
-def _master(overview: Overview) -> Reply:
+def _master(address: str, overview: Overview) -> Reply:
     others = len(overview.servers) - 2
-    return _server(overview.info.client_address, "master") | {
+    return _server(address, "master") | {
         "name": SERVICE,
         "num-slaves": "0",
         "num-other-sentinels": str(max(0, others)),

@@ -1,0 +1,103 @@
+"""Finds out that a node has been unable to serve for longer than an election explains.
+
+A known leader proves nothing: the node's own messages may be lost, or it may be far behind. So one
+test decides, a linearizable read. It is only made after a time of doubt, in which the node had no
+leader or no state, or a request waited. The node is unable until that read succeeds.
+"""
+
+from typing import Final
+
+from quorate.kv.query import Query
+from quorate.kv.replies import Reply
+from quorate.replica.replica import Replica
+
+PROBE_TICKET: Final = 0
+"""Of the read. Clients' requests have positive tickets, and `holds` negative ones."""
+CHECK_PERIOD_US: Final = 100_000
+ELECTION_TIMEOUTS: Final = 4
+"""An election can take this many: up to two until it begins, and two more after a split vote."""
+
+
+class ServingWatch:
+    """Watches one node.
+
+    Args:
+        replica: makes the read.
+        command_timeout_us: of the node.
+        election_timeout_us: of the node.
+
+    Attributes:
+        is_unable: read-only.
+        check_at: while there is a leader, `check` has nothing to do before this time; read-only.
+        deadline: when `check` has to be called even if nothing else happens; read-only.
+    """
+
+    def __init__(
+        self, replica: Replica[Query, Reply], *, command_timeout_us: int, election_timeout_us: int
+    ) -> None:
+        self.is_unable = False
+        self.check_at = 0
+        self.deadline: int | None = None
+        self._replica = replica
+        self._patience_us = max(command_timeout_us, ELECTION_TIMEOUTS * election_timeout_us)
+        self._probe_us = command_timeout_us // 2  # before a request times out and ends the doubt
+        self._doubted_at: int | None = None
+        self._served_at = 0
+        self._unable_at: int | None = None  # while the read is under way
+
+    def check(self, now: int, *, waiting_since: int | None) -> bool:
+        """Updates `is_unable`; returns whether the replica got a new read.
+
+        Args:
+            now: the present time.
+            waiting_since: when the oldest unanswered request began, if there is one.
+        """
+        was_probing = self._unable_at is not None
+        if self.is_unable:
+            self.deadline = None
+        elif self._only_waits(now):
+            self._served_at, self._doubted_at, self.deadline = now, None, None
+            if was_probing:
+                self._unable_at = now + self._patience_us
+        elif self._unable_at is None:
+            self._probe_if_due(now, waiting_since)
+        else:
+            self.is_unable = now >= self._unable_at
+            self.deadline = None if self.is_unable else self._unable_at
+        self.check_at = min(now + CHECK_PERIOD_US, self.deadline or now + CHECK_PERIOD_US)
+        return not was_probing and self._unable_at is not None
+
+    def read_confirmed(self, now: int) -> None:
+        """Takes in that the read has succeeded."""
+        self.is_unable = False
+        self._doubted_at = self._unable_at = self.deadline = None
+        self._served_at = self.check_at = now
+
+    def _probe_if_due(self, now: int, waiting_since: int | None) -> None:
+        since = None if waiting_since is None else max(waiting_since, self._served_at)
+        if self._lacks_leader_or_state:
+            since = min(each for each in (since, self._doubted_at, now) if each is not None)
+        self._doubted_at = since
+        if since is None:
+            self.deadline = None
+        elif now < since + self._probe_us:
+            self.deadline = since + self._probe_us
+        else:
+            self._replica.read(PROBE_TICKET, None)
+            # After a pause of the process the doubt is old, and the read still needs its time.
+            self._unable_at = max(since + self._patience_us, now + self._patience_us // 3)
+            self.deadline = self._unable_at
+
+    @property
+    def _lacks_leader_or_state(self) -> bool:
+        raft = self._replica.raft
+        lacks_state = raft.snapshot_is_lost or raft.receiving is not None
+        return raft.leader is None or lacks_state or self._replica.is_restoring
+
+    def _only_waits(self, now: int) -> bool:
+        """Whether a long command or a large value delays everything, as on any other node."""
+        replica = self._replica
+        if replica.is_working(now) or replica.raft.handles_large_entry:
+            return True
+        is_moving = replica.moved_at is not None and now < replica.moved_at + self._probe_us
+        return is_moving and not self._lacks_leader_or_state
