@@ -149,6 +149,7 @@ def test_the_status_of_each_node(cluster):
             "client_sockets": [],
             "peer_sockets": [],
             "election_timeout_ms": 500,
+            "order_stamp": server.node.status().order_stamp if server is leader else "",
             "level": LATEST,
             "latest_level": LATEST,
             "draft_level": LATEST,

@@ -1,7 +1,8 @@
 """Finds the leader, gives it orders, and waits until they have taken effect.
 
 The leader answers an order as soon as the order is in its log, and the order may be lost if that
-leader fails. So an order is repeated until the leader's status shows the result.
+leader fails. So an order is repeated until the leader's status shows the result. Each copy has the
+stamp of the status that it was decided on, so one that arrives late does nothing (`node.orders`).
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.survey import ask_each, check_admitted, common_cluster, only_cluster, statuses_in
 from quorate.kv.replies import ErrorReply
+from quorate.node.orders import TEMPORARY_CODES, order_conditions
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.access import ANONYMOUS, Access
 from quorate.runtime.ask import (
@@ -28,8 +30,8 @@ _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
 _SILENCE_S = 2.0
 """A command that takes longer tells the user what it is waiting for."""
-_TEMPORARY_CODES = {"NOTLEADER", "TRYAGAIN"}
-"""Error codes after which the same order may be accepted a moment later."""
+_STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
+"""A node of an earlier release does not pass this order on if it has a stamp."""
 
 
 class _Route(NamedTuple):
@@ -59,6 +61,7 @@ class LeaderClient:
     ) -> None:
         self._access = access
         self._may_have_ordered = False
+        self._is_unanswered = False  # a copy of the present order
         self._given = tuple(servers)
         self._servers = list(servers)  # the given ones come first
         self._cluster_id: str | None = None
@@ -148,6 +151,7 @@ class LeaderClient:
         watch: Callable[[NodeStatus], None] = lambda _status: None,
         *,
         command: bytes = b"QUORATE.MEMBER",
+        member: MemberStatus | None = None,
     ) -> NodeStatus:
         """Repeats an order until it has taken effect.
 
@@ -156,6 +160,8 @@ class LeaderClient:
             is_done: tells from the leader's status whether the order has taken effect.
             watch: called with each status of the leader until then.
             command: the name of the command.
+            member: the member that the order is about. It is not given for a later member with
+                that number.
 
         Returns:
             The first status that shows the effect.
@@ -163,7 +169,7 @@ class LeaderClient:
         Raises:
             CommandFailure: the leader refuses the order, or it takes too long.
         """
-        is_accepted = False
+        is_accepted = self._is_unanswered = False
         complaint = (
             f"the change `{' '.join(map(str, words))}` was not confirmed within "
             f"{self._timeout_s:g} s, but may still take effect: check with `quorate member list`"
@@ -173,9 +179,20 @@ class LeaderClient:
             watch(status)
             if is_done(status):
                 return status
+            present = None if member is None else member_of(status, member.id)
+            if member is not None and present is not None and present.data_id != member.data_id:
+                if not member.data_id and not (is_accepted or self._is_unanswered):
+                    member = present  # a first member has reported its data id
+                elif status.configuration_is_committed:
+                    raise CommandFailure(
+                        f"member {member.id} has another data directory than when this command "
+                        "began, and is left as it is: check with `quorate member list`",
+                        ExitStatus.OUTCOME_UNKNOWN,
+                    )
             # If no change is in progress, an order that was accepted was lost with its leader.
-            if not is_accepted or status.configuration_is_committed:
-                is_accepted = await self._send(command, words) or is_accepted
+            elif not is_accepted or status.configuration_is_committed:
+                conditions = order_conditions(status, member)
+                is_accepted = await self._send(command, words, conditions) or is_accepted
             await self.pause(complaint, ExitStatus.OUTCOME_UNKNOWN)
 
     async def pause(self, complaint: str, status: ExitStatus = ExitStatus.FAILED) -> None:
@@ -188,11 +205,13 @@ class LeaderClient:
         if self._remaining_s == 0:
             raise CommandFailure(complaint, status)
 
-    async def _send(self, name: bytes, words: Sequence[str | int]) -> bool:
+    async def _send(
+        self, name: bytes, words: Sequence[str | int], conditions: Sequence[str]
+    ) -> bool:
         """Sends an order to the leader; returns whether the leader has accepted it."""
         assert self._leader is not None, "its status was asked for before"
         server, member = self._leader
-        encoded = [str(word).encode() for word in words]
+        encoded = [str(word).encode() for word in (*words, *conditions)]
         command = command_to_member(member, name, *encoded)
         try:
             reply = await ask(
@@ -206,14 +225,22 @@ class LeaderClient:
                 ) from error
             raise CommandFailure(with_advice(error), ExitStatus.NOT_EXECUTED) from error
         except NoAnswerError:
-            self._may_have_ordered = True
+            self._may_have_ordered = self._is_unanswered = True
             return False
         if not isinstance(reply, ErrorReply):
             self._may_have_ordered = True
             return True
-        if reply.code not in _TEMPORARY_CODES:
-            raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
-        return False
+        if conditions and reply.text.startswith(_STAMP_UNKNOWN):
+            return await self._send(name, words, ())
+        if reply.code in TEMPORARY_CODES:
+            return False
+        if self._is_unanswered:
+            raise CommandFailure(
+                f"{reply.text}; an earlier attempt got no answer, and may take effect: see "
+                "`quorate member list`",
+                ExitStatus.OUTCOME_UNKNOWN,
+            )
+        raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
 
     def _learn_servers(self, statuses: Sequence[NodeStatus]) -> None:
         for status in statuses:

@@ -161,14 +161,14 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
 
     Stop the node afterwards. It can only come back with an empty data directory.
     """
-    status = await leader.status()
-    if member_of(status, node) is None:
+    meant = member_of(await leader.status(), node)
+    if meant is None:
         raise CommandFailure(
             f"there is no member {node}: see `quorate member list`", ExitStatus.NOT_EXECUTED
         )
     if not force:
         await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
-    await remove_member(leader, node, force=force)
+    await remove_member(leader, meant, force=force)
     return f"node {node} is no longer a member: stop it if it is running"
 
 
@@ -182,8 +182,9 @@ async def promote(leader: LeaderClient, *, node: int) -> str:
         known = member_of(status, node)
         return known is not None and known.votes and status.configuration_is_committed
 
+    meant = member_of(await leader.status(), node)
     with _shown_progress(node) as watch:
-        await leader.order(["PROMOTE", node], is_done, watch)
+        await leader.order(["PROMOTE", node], is_done, watch, member=meant)
     return f"node {node} is a voter"
 
 
@@ -258,7 +259,8 @@ async def set_address(leader: LeaderClient, *, node: int, client: str, peer: str
             and status.configuration_is_committed
         )
 
-    await leader.order(["ADDRESS", node, peer, client], is_done)
+    meant = member_of(await leader.status(), node)
+    await leader.order(["ADDRESS", node, peer, client], is_done, member=meant)
     return f"node {node} is at {client} for clients and at {peer} for the other nodes"
 
 

@@ -9,7 +9,7 @@ from quorate.clerk.addresses import check_advertised_address
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.leader_client import LeaderClient, member_of
-from quorate.node.status import NodeStatus
+from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 from quorate.runtime.new_member import why_not_addable
 
@@ -34,10 +34,10 @@ async def rejoin_member(leader: LeaderClient, new: NodeStatus, *, force: bool, w
     """
     former = member_of(await leader.status(), new.id)
     replaces = former is not None and former.data_id != new.data_id
-    if replaces:
+    if former is not None and replaces:
         if not force:
             await _check_is_stopped(leader, new)
-        await remove_member(leader, new.id, force=False, new_data_id=new.data_id)
+        await remove_member(leader, former, force=False, new_data_id=new.data_id)
     # The new member gets the old one's role. If an earlier attempt has removed the old member, its
     # role is not known, and the new one becomes a voter.
     learner = former is not None and not former.votes and not former.is_promoting
@@ -61,25 +61,28 @@ async def add_member(
 
 
 async def remove_member(
-    leader: LeaderClient, node: int, *, force: bool, new_data_id: str = ""
+    leader: LeaderClient, member: MemberStatus, *, force: bool, new_data_id: str = ""
 ) -> None:
-    """Removes a member.
+    """Removes a member, but no later one with its number.
 
     Args:
         leader: the cluster's leader.
-        node: the member's id.
+        member: as the leader has described it.
         force: whether to remove it even if the others have no majority that can be reached.
         new_data_id: the data id of the node that replaces the member, if there is one. If it is a
             member already, an earlier attempt has removed the old one.
     """
 
     def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, node)
-        is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
+        known = member_of(status, member.id)
+        if known is not None and member.data_id:
+            is_gone = known.data_id != member.data_id
+        else:  # a first member may report its data id meanwhile
+            is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
         return is_gone and status.configuration_is_committed
 
-    words: list[str | int] = ["REMOVE", node]
-    await leader.order(words + (["FORCE"] if force else []), is_done)
+    words: list[str | int] = ["REMOVE", member.id]
+    await leader.order(words + (["FORCE"] if force else []), is_done, member=member)
 
 
 # --------------------------------------------------------------------- checks of a new node

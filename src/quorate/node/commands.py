@@ -175,7 +175,11 @@ QUORATE.add(
     level=2,
 )
 QUORATE.add("QUORATE.LEADER", "loading stale", "The leader's client address, if known.")
-QUORATE.add("QUORATE.LEVEL RAISE", "admin noscript @quorate", "Raises the level of the cluster.")
+QUORATE.add(
+    "QUORATE.LEVEL RAISE [STAMP stamp]",
+    "admin noscript @quorate",
+    "Raises the level of the cluster.",
+)
 QUORATE.add(
     "QUORATE.MEMBER subcommand [argument ...]", "admin noscript @quorate", "Changes the members."
 )

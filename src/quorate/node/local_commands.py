@@ -153,6 +153,8 @@ class LocalCommands:
             case "quorate.snapshot":
                 return self._server.snapshot(self._look(connections).status)
             case "quorate.level":
+                if len(self._overview.stamps.checked(arguments)) != 2:
+                    raise CommandError("wrong number of arguments for 'quorate.level' command")
                 is_raised = self._level.raise_to_latest(now, leader_address=leader_address)
                 return OK if is_raised else SimpleString("The cluster has the latest level")
             case "quorate.member" if arguments[1].upper() == b"HEAL":
@@ -160,7 +162,8 @@ class LocalCommands:
                 self._overview.healing.order(arguments[2:], is_quarantined=is_quarantined)
                 return OK
             case "quorate.member":
-                self._members.execute(arguments, now, leader_address=leader_address)
+                order = self._overview.stamps.checked(arguments)
+                self._members.execute(order, now, leader_address=leader_address)
                 return OK
             case _:
                 raise AssertionError(f"{name} has no implementation")

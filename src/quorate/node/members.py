@@ -1,8 +1,8 @@
 """The operator's commands on the members of the cluster, `QUORATE.MEMBER ...`.
 
 Only the leader executes them. Each becomes one entry of the log, and is answered when the entry is
-appended; the leader's status tells when it is committed. A command can be repeated safely if its
-answer was lost, although the member may be gone by then.
+appended; the leader's status tells when it is committed. A number may pass from one member to the
+next, so a command can name its member by the data id too; `node.orders` deals with late commands.
 
 The leader also completes the configuration by itself: the members that a cluster is started with
 are known by their addresses only. When a member reports its data directory, the leader adds that to
@@ -79,9 +79,24 @@ class Members:
         if not self._raft.is_leader:
             raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
         try:
-            self._perform([arguments[1].upper(), *arguments[2:]], now)
+            self._perform(self._without_data_id([arguments[1].upper(), *arguments[2:]]), now)
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
+
+    def _without_data_id(self, command: list[bytes]) -> list[bytes]:
+        """Checks `DATA data-id` behind the number of a member, and returns the other words."""
+        match command:
+            case [name, node, *rest, option, data_id] if option.upper() == b"DATA":
+                member = self._raft.configuration.member(_node_id(node))
+                if member is not None and member.data_id.encode() != data_id:
+                    raise CommandError(
+                        f"not executed: member {member.id} is not the one with the data directory "
+                        f"{printable(data_id)}: see `quorate member list`",
+                        code="OUTDATED",
+                    )
+                return [name, node, *rest]
+            case _:
+                return command
 
     def _perform(self, command: list[bytes], now: int) -> None:
         match command:

@@ -12,6 +12,7 @@ from quorate.kv.replies import Reply
 from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
+from quorate.node.orders import OrderStamps
 from quorate.node.refusals import Refusals, RefusalStatus
 from quorate.node.serving.healing import Healing
 from quorate.node.status import (
@@ -59,6 +60,7 @@ class Overview:
 
     Attributes:
         info: see above.
+        stamps: for the operator's orders.
         describe_archive: set by the runtime of a node that has one.
         refusals: set by the node.
         disk: set by the node.
@@ -79,6 +81,7 @@ class Overview:
     ) -> None:
         self._level = level
         self.info = info
+        self.stamps = OrderStamps(replica.raft, info)
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.refusals = Refusals()
         self.disk = DiskMeter()
@@ -196,6 +199,7 @@ class Overview:
             configuration_index=raft.membership.index,
             configuration_is_committed=raft.configuration_is_committed,
             is_transferring=raft.is_transferring,
+            order_stamp=self.stamps.issue(),
             links=self._link_statuses(),
             client_address=info.client_address,
             peer_address=info.peer_address,

@@ -186,6 +186,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         configuration_index: the index of the entry that says so, or of the snapshot.
         configuration_is_committed: whether it knows that to be committed.
         is_transferring: whether it is handing its leadership over.
+        order_stamp: see `node.orders`; empty unless it leads, and from an earlier release.
         links: its connections to the other members.
         client_address: where clients reach it.
         peer_address: where other nodes reach it.
@@ -260,6 +261,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()
     election_timeout_ms: int = 0
+    order_stamp: str = ""
     level: int = 1
     latest_level: int = 1
     build: str = "interpreted"

@@ -5,6 +5,8 @@ Unlike a Clerk, this neither looks for the leader nor repeats commands.
 
 import asyncio
 import contextlib
+import socket
+import struct
 from collections import deque
 from collections.abc import Iterator, Sequence
 
@@ -21,6 +23,7 @@ from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _READ_BYTES = 256 * 1024
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
 _AT_LOGIN = " at the login, which is slow after wrong passwords"
 NO_NODE = "is no node of Quorate: something else answers there"
 _CLOSED = "it closed the connection"
@@ -85,6 +88,7 @@ class ServerConnection:
         self._replies: deque[ReceivedReply] = deque()
         self._is_logging_in = False
         self._has_replied = False
+        self._is_waiting = False
 
     async def open(self) -> None:
         """Connects and logs in."""
@@ -119,9 +123,15 @@ class ServerConnection:
         return reply
 
     def close(self) -> None:
-        """Ends the connection at once."""
-        if self._ends is not None:
-            self._ends[1].transport.abort()
+        """Ends the connection at once. Commands that have not reached the server are dropped."""
+        if self._ends is None:
+            return
+        transport = self._ends[1].transport
+        if self._is_waiting and not transport.is_closing():
+            # Otherwise the kernel would go on sending them for minutes.
+            sock = transport.get_extra_info("socket")
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+        transport.abort()
 
     async def _receive_replies(self) -> None:
         assert self._ends is not None
@@ -129,6 +139,7 @@ class ServerConnection:
         reader, writer = self._ends
         output = self._stream.send(b"".join(self._unsent)) if self._unsent else b""
         self._unsent.clear()
+        self._is_waiting = True
         while not self._replies:
             if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
                 writer.write(output)
@@ -137,7 +148,7 @@ class ServerConnection:
                 raise ConnectionResetError(_CLOSED if self._has_replied else _CLOSED_AT_ONCE)
             replies, output = self._stream.receive(data)
             self._replies += replies
-        self._has_replied = True
+        self._has_replied, self._is_waiting = True, False
 
     @contextlib.contextmanager
     def _explained_errors(self) -> Iterator[None]:

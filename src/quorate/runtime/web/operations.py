@@ -1,7 +1,7 @@
 """The calls by which the page changes the leader and the members, and takes snapshots.
 
 The leader answers an order when it is in its log, where it may still be lost. So an order is
-repeated until this node sees its effect.
+repeated until this node sees its effect, each time with a new stamp (`node.orders`).
 """
 
 import asyncio
@@ -13,9 +13,10 @@ import msgspec
 
 from quorate.clerk.addresses import check_advertised_address, clean_address
 from quorate.kv.replies import ErrorReply
-from quorate.node.status import NodeStatus
+from quorate.node.orders import TEMPORARY_CODES, order_conditions
+from quorate.node.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
-from quorate.runtime.ask import NoAnswerError, read_status
+from quorate.runtime.ask import NoAnswerError, parse_status, read_status
 from quorate.runtime.new_member import why_not_addable
 from quorate.runtime.web.messages import HttpError, HttpResponse, text_response
 from quorate.runtime.web.node_client import Words, checked
@@ -27,11 +28,15 @@ NEW_NODE_TIMEOUT_S = 5.0
 SNAPSHOT_TIMEOUT_S = 600.0
 _POLL_S = 0.1
 _REPEAT_AFTER_S = 2.0
-_TEMPORARY_CODES = {"NOTLEADER", "TRYAGAIN"}
 
 
 class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
     node: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODE_ID)]
+
+
+class _Removed(_Chosen):
+    data_id: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    """Of the member that the page has shown."""
 
 
 class _New(msgspec.Struct, forbid_unknown_fields=True):
@@ -49,18 +54,23 @@ async def transfer(visit: Visit) -> HttpResponse:
 
 async def remove(visit: Visit) -> HttpResponse:
     """Removes another member."""
-    node = visit.arguments(_Chosen).node
+    chosen = visit.arguments(_Removed)
+    node = chosen.node
     await _check_may_order(visit, "REMOVE")
     if node == visit.store.identity.node:
         text = f"node {node} could not confirm its own removal: use the page of another node"
         raise HttpError(HTTPStatus.CONFLICT, text)
+    meant = next((member for member in visit.node.status().members if member.id == node), None)
+    if meant is None:
+        raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
+    if chosen.data_id not in {"", meant.data_id}:
+        text = f"member {node} was replaced meanwhile, and is not removed: look at the members"
+        raise HttpError(HTTPStatus.CONFLICT, text)
 
     def is_gone(status: NodeStatus) -> bool:
-        return all(member.id != node for member in status.members)
+        return not any(m.id == node and meant.data_id in {"", m.data_id} for m in status.members)
 
-    if is_gone(visit.node.status()):
-        raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
-    await _order(visit, ("REMOVE", node), is_gone)
+    await _order(visit, ("REMOVE", node), is_gone, meant)
     return text_response(f"node {node} is no longer a member: stop it if it is running")
 
 
@@ -107,8 +117,13 @@ async def _check_may_order(visit: Visit, subcommand: str) -> None:
         checked(reply)
 
 
-async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], bool]) -> None:
-    """Repeats a `QUORATE.MEMBER` until it has taken effect."""
+async def _order(
+    visit: Visit,
+    words: Words,
+    is_done: Callable[[NodeStatus], bool],
+    member: MemberStatus | None = None,
+) -> None:
+    """Repeats a `QUORATE.MEMBER`, which may be about a member, until it has taken effect."""
     now = asyncio.get_running_loop().time
     deadline = now() + ORDER_TIMEOUT_S
     accepted_at = None
@@ -119,11 +134,10 @@ async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], boo
             return
         is_due = accepted_at is None or now() >= accepted_at + _REPEAT_AFTER_S
         if status.leader is not None and is_due:
-            route = () if status.leader == status.id else ("QUORATE.ASK", status.leader)
-            (reply,) = await visit.client.pipeline((*route, "QUORATE.MEMBER", *words))
+            reply = await _send(visit, status, words, member)
             if not isinstance(reply, ErrorReply):
                 accepted_at, complaint = now(), "the leader has accepted it"
-            elif reply.code in _TEMPORARY_CODES or accepted_at is not None:
+            elif reply.code in TEMPORARY_CODES or accepted_at is not None:
                 complaint = reply.text  # the cause may be an effect that this node has yet to see
             else:
                 checked(reply)
@@ -133,6 +147,25 @@ async def _order(visit: Visit, words: Words, is_done: Callable[[NodeStatus], boo
         f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({complaint}). It may still "
         "take effect: look at the members",
     )
+
+
+async def _send(visit: Visit, own: NodeStatus, words: Words, member: MemberStatus | None) -> object:
+    """Sends an order to the leader that this node knows, and returns the reply."""
+    assert own.leader is not None
+    leader = own
+    route: Words = ()
+    if own.leader != own.id:
+        route = ("QUORATE.ASK", own.leader)
+        (reply,) = await visit.client.pipeline((*route, "QUORATE.STATUS"))
+        if isinstance(reply, ErrorReply):
+            return reply
+        answer = parse_status(reply) if isinstance(reply, bytes) else None
+        if answer is None or answer.role != "leader" or answer.cluster_id != own.cluster_id:
+            return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
+        leader = answer
+    order = (*route, "QUORATE.MEMBER", *words, *order_conditions(leader, member))
+    (reply,) = await visit.client.pipeline(order)
+    return reply
 
 
 async def _new_node(visit: Visit, text: str) -> NodeStatus:

@@ -14,12 +14,12 @@ const transfer = (node) => operate({
   run: () => order("transfer", { node }),
 });
 
-const remove = (node) => operate({
+const remove = (node, dataId) => operate({
   heading: `Remove node ${node}?`,
   text: "It can only come back with an empty data directory. The leader refuses if the others would have no majority.",
   verb: "Remove",
   isDangerous: true,
-  run: () => order("remove", { node }),
+  run: () => order("remove", { node, data_id: dataId }),
 });
 
 const add = () => operate({
@@ -48,7 +48,7 @@ function row(member, leader, ownId) {
     isFollowed && duration(member.silent_ms / 1000),
     h("div.row",
       mayLead && h("button", { "aria-label": `Make leader: node ${id}`, onclick: () => transfer(id) }, "Make leader"),
-      id !== ownId && h("button.danger", { "aria-label": `Remove node ${id}`, onclick: () => remove(id) }, "Remove")),
+      id !== ownId && h("button.danger", { "aria-label": `Remove node ${id}`, onclick: () => remove(id, member.data_id) }, "Remove")),
   ];
 }
 
