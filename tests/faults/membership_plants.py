@@ -3,6 +3,8 @@
 import msgspec
 
 from quorate.node import peer_admission
+from quorate.node.members import Members
+from quorate.node.orders import OrderStamps
 from quorate.node.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index
@@ -138,3 +140,13 @@ def truncation_keeps_configuration(patches):
         self._configurations, self.configuration = known, known[-1][1]
 
     patches.setattr(RaftLog, "truncate_from", without_taking_back)
+
+
+def late_order_executed(patches):
+    """As in earlier releases, the leader looks neither at the stamp nor at the data id."""
+    patches.setattr(OrderStamps, "_check", lambda _self, _stamp: None)
+    patches.setattr(
+        Members,
+        "_without_data_id",
+        lambda _self, words: words[:-2] if b"DATA" in words else words,
+    )

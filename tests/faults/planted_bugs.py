@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 from tests.faults import (
+    client_plants,
     collection_plants,
     level_plants,
     membership_plants,
@@ -99,6 +100,10 @@ def simulate_collections(seed):
 
 def simulate_scripts(seed):
     World(RunOptions(seed=seed, seconds=6, tempo=3, scripts=True)).run()
+
+
+def simulate_redis(seed):
+    World(RunOptions(seed=seed, seconds=4, tempo=3, redis_clients=True)).run()
 
 
 def simulate_slices(seed):
@@ -219,7 +224,14 @@ CHURN = {
     membership_plants.removed_servers_cause_elections: "leaders were elected after",
     membership_plants.server_without_its_data_accepted: f"{NOT_COPIED}|{LOST}",
     membership_plants.new_data_reuses_old_sessions: "this node has numbered",
+    membership_plants.late_order_executed: "the late order .* was executed",
     storage_plants.identity_name_not_synced: REUSED,
+}
+
+REDIS = {
+    client_plants.batch_sent_again_with_new_numbers: TWICE,
+    client_plants.unanswered_batch_called_not_executed: "as not executed",
+    client_plants.watched_keys_not_sent: "or after WATCH",
 }
 
 NOT_SERIALIZABLE = "came before the next|have replaced"
@@ -390,6 +402,7 @@ def _bugs():
         ("users", simulate_users, USERS),
         ("collections", simulate_collections, COLLECTIONS),
         ("scripts", simulate_scripts, SCRIPTS),
+        ("redis", simulate_redis, REDIS),
         ("slices", simulate_slices, SLICES),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("cores", simulate_cores, CORES),

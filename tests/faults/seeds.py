@@ -54,6 +54,7 @@ SEEDS = {
     "swarm/full_disk_ignored": 6,
     "swarm/restart_ignores_snapshot": 129,
     "swarm/entries_applied_again": 3,
+    "redis/unanswered_batch_called_not_executed": 5,
     "cores/change_committed_by_old_majority": 4,
     "cores/two_changes_at_once": 5,
     "cores/change_before_first_commit": 12,

@@ -27,6 +27,7 @@ QUICK = {
     "users/only_the_receiving_node_checks",
     "collections/spop_by_own_chance",
     "slices/read_enters_an_open_entry",
+    "redis/batch_sent_again_with_new_numbers",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",

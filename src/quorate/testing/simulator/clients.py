@@ -57,7 +57,7 @@ class Client(Protocol):
         """Whether every call has ended."""
 
 
-def _random_key(rng: random.Random, now: int) -> bytes:
+def random_key(rng: random.Random, now: int) -> bytes:
     return b"key-%d" % (now // _KEYS_LAST_US * _KEYS + rng.randrange(_KEYS))
 
 
@@ -108,7 +108,7 @@ class ClerkClient:
         if self._stopped:
             return
         now = self._scheduler.now
-        key = _random_key(self._rng, now)
+        key = random_key(self._rng, now)
         deadline = None
         if self._rng.random() < self._settings.deadlines:
             deadline = now + self._rng.randrange(2_000_000)
@@ -281,7 +281,7 @@ class PlainClient:
 
     def _command(self) -> bytes:
         now = self._scheduler.now
-        key = _random_key(self._rng, now)
+        key = random_key(self._rng, now)
         if self._rng.random() < self._settings.reads:
             self._pending.append(self._history.begin_read(self._writer, key, now))
             return encode_command("GET", key)

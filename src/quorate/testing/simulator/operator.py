@@ -3,7 +3,7 @@
 It asks a server for its status, follows it to the leader, and sends `QUORATE.MEMBER` commands until
 the status shows that its present goal is reached, or until the time for that is over. It starts the
 servers that it adds on empty disks. A member whose disk was lost it removes, and adds again when
-the removal is committed.
+the removal is committed. Some of its orders arrive late (`late_orders`).
 
 It never destroys data that the cluster may need: while the snapshot of a voter is damaged, which a
 real operator could not know, it removes no server. That server might hold the last good copy.
@@ -17,9 +17,11 @@ from functools import partial
 import msgspec
 
 from quorate.kv.replies import ErrorReply
+from quorate.node.orders import order_conditions
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.clients import Dial
+from quorate.testing.simulator.late_orders import LateOrders, state_of
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.stream import Stream
@@ -90,6 +92,7 @@ class Operator:
         )
         self._pause_us = extra_pause_us + rng.choice((10_000, 100_000, 400_000))
         self._impatience = rng.choice((0.0, 0.3))
+        self._late = LateOrders(dial=dial, scheduler=scheduler, rng=rng, counts=self.counts)
         self._goal: _Goal | None = None
         self._is_sent = False
         self._hosts = 0
@@ -103,12 +106,13 @@ class Operator:
     @property
     def is_idle(self) -> bool:
         """Whether it was stopped, and no member is left whose data was lost."""
-        return self._is_done
+        return self._is_done and self._late.is_idle
 
     @property
     def is_calm(self) -> bool:
         """Whether none of its commands is under way or waits to be executed."""
         is_busy = self._connection is not None and self._connection.is_command_sent
+        is_busy = is_busy or self._late.may_act(self._newest)
         return not is_busy and not any(server.is_behind for server in self._running)
 
     def start(self) -> None:
@@ -151,13 +155,19 @@ class Operator:
             leader = next((m for m in status.members if m.id == status.leader), None)
             self._leader = "" if leader is None else leader.client_address
             return None
-        if (status.term, status.configuration_index) < self._newest:
+        if state_of(status) < self._newest:
             return None  # a former leader
-        self._newest = (status.term, status.configuration_index)
+        self._newest = state_of(status)
         self._leader = status.client_address
         if not status.configuration_is_committed and self._rng.random() >= self._impatience:
             return None
         return self._repair(status) or self._advance(status)
+
+    def encode(self, command: _Command, status: NodeStatus, address: str) -> bytes | None:
+        """Returns the order for the leader with this status; None if the network holds it back."""
+        member = next((m for m in status.members if command[:2] == ("REMOVE", m.id)), None)
+        order = ("QUORATE.MEMBER", *command, *order_conditions(status, member))
+        return None if self._late.hold_back(order, status, address) else encode_command(*order)
 
     def replied(self, command: _Command, reply: object) -> None:
         """Takes the reply to a command."""
@@ -293,6 +303,7 @@ class _Connection:
     def __init__(self, operator: Operator, address: str, dial: Dial) -> None:
         self.is_command_sent = False
         self._operator = operator
+        self._address = address
         self._command: _Command = ()
         self._parser = ReplyParser(ReplyLimits())
         self.stream: Stream = dial(address, self)
@@ -307,12 +318,14 @@ class _Connection:
                 self._operator.replied(self._command, reply)
                 self.stream.close()
             elif isinstance(reply, bytes):
-                command = self._operator.next_command(msgspec.json.decode(reply, type=NodeStatus))
-                if command is None:
+                status = msgspec.json.decode(reply, type=NodeStatus)
+                command = self._operator.next_command(status)
+                order = self._operator.encode(command, status, self._address) if command else None
+                if command is None or order is None:
                     self.stream.close()
                     return
                 self.is_command_sent, self._command = True, command
-                self.stream.send_to_server(encode_command("QUORATE.MEMBER", *command))
+                self.stream.send_to_server(order)
 
     def connection_lost(self) -> None:
         self._operator.connection_lost(self)

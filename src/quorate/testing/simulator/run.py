@@ -20,6 +20,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         users: users, their passwords and their rules change while their clients work.
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         scripts: clients run Lua scripts and functions, some of which reach a limit.
+        redis_clients: two connections of `quorate.Redis` send pipelines and transactions.
         slices: commands pause at drawn places, and servers execute them at different speeds.
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
@@ -34,6 +35,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     users: bool = False
     collections: bool = False
     scripts: bool = False
+    redis_clients: bool = False
     slices: bool = False
     tempo: int = 1
     without: tuple[str, ...] = ()
@@ -70,6 +72,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--users"] * self.users
         words += ["--collections"] * self.collections
         words += ["--scripts"] * self.scripts
+        words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
@@ -82,7 +85,7 @@ _SLICED = 0.7
 """The share in which commands pause."""
 
 
-def draw_options(
+def draw_options(  # noqa: PLR0913 - one for each option
     seed: int,
     *,
     seconds: int,
@@ -91,6 +94,7 @@ def draw_options(
     users: bool = False,
     collections: bool = False,
     scripts: bool = False,
+    redis_clients: bool = False,
     slices: bool | None = None,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
@@ -106,6 +110,7 @@ def draw_options(
         users=users,
         collections=collections,
         scripts=scripts,
+        redis_clients=redis_clients,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,

@@ -14,6 +14,7 @@ from functools import partial
 from quorate.clerk.settings import ClerkSettings
 from quorate.kv.query import read
 from quorate.node.node import Node
+from quorate.ordered.known_cluster import KnownCluster
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.testing.checker.transactions import (
@@ -52,6 +53,7 @@ from quorate.testing.simulator.memory import check_memory
 from quorate.testing.simulator.network import Network
 from quorate.testing.simulator.operator import Operator
 from quorate.testing.simulator.recorder import Recorder
+from quorate.testing.simulator.redis_client import RedisClient
 from quorate.testing.simulator.run import Report, RunOptions
 from quorate.testing.simulator.scheduler import Scheduler, Trace
 from quorate.testing.simulator.scripted_client import Script, ScriptedClient
@@ -90,6 +92,8 @@ _CROWDS = (0.0, 0.0, 0.3)
 _VISITORS = 4
 _COLLECTORS = 3
 _LUA_CLIENTS = 3
+_REDIS_CLIENTS = 2
+_REDIS_PAUSE_US = 100_000
 _OPERATOR = "operator"
 
 
@@ -126,6 +130,7 @@ class World:
         self._users = self._build_users()
         self._collections = self._build_collections()
         self._lua = self._build_lua()
+        self._redis = self._build_redis_clients()
         self._operator = self._build_operator()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
@@ -315,6 +320,22 @@ class World:
         lua = LuaClients(rng)
         self._add_scripts({f"lua-{n}": lua.work for n in range(_LUA_CLIENTS)}, self._dial, rng)
         return lua
+
+    def _build_redis_clients(self) -> list[RedisClient]:
+        cluster = KnownCluster(tuple(_address(node) for node in self._servers))
+        clients: list[RedisClient] = []
+        for number in range(_REDIS_CLIENTS if self._options.redis_clients else 0):
+            self._clients[f"redis-{number}"] = client = RedisClient(
+                b"redis-%d" % number,
+                cluster,
+                dial=self._dial,
+                scheduler=self._scheduler,
+                history=self._history,
+                rng=random.Random(f"redis client {number} of {self._options.seed}"),
+                pause_us=_REDIS_PAUSE_US + self._options.extra_pause_us,
+            )
+            clients.append(client)
+        return clients
 
     def _add_scripts(
         self, scripts: dict[str, Callable[[str], Script]], dial: Dial, rng: random.Random
@@ -534,6 +555,8 @@ class World:
             self._dates.check_end()
             self._check_transactions()
         self._history.check({key: self._value(key) for key in self._history.keys})
+        for client in self._redis:
+            client.check(self._value)
 
     @property
     def _transactions(self) -> list[Executed]:
@@ -570,6 +593,8 @@ class World:
             happened.update({f"collections: {name}": count for name, count in counts.items()})
         if self._lua is not None:
             happened.update({f"scripts: {name}": n for name, n in self._lua.counts.items()})
+        for client in self._redis:
+            happened.update({f"redis: {name}": n for name, n in client.counts.items()})
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._servers.values()
         )
@@ -604,7 +629,7 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
-        r"(clerk|collections|lua|plain|reader|transactions|visitor)-\d"
+        r"(clerk|collections|lua|plain|reader|redis|transactions|visitor)-\d"
         "|administrator|large-values|expiring|maxmemory"
     )
     return re.fullmatch(names, name) is not None

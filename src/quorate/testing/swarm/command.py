@@ -44,6 +44,12 @@ _MAX_SHRUNK = 3
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option(
+    "--redis-clients/--no-redis-clients",
+    default=True,
+    show_default=True,
+    help="Whether clients use the core of quorate.Redis too.",
+)
+@click.option(
     "--slices/--no-slices",
     default=None,
     help="Whether commands pause, on servers of different speeds.  [default: drawn from the seed]",
@@ -76,6 +82,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     users: bool,
     collections: bool,
     scripts: bool,
+    redis_clients: bool,
     slices: bool | None,
     tempo: int | None,
     without: tuple[str, ...],
@@ -97,6 +104,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             users=users,
             collections=collections,
             scripts=scripts,
+            redis_clients=redis_clients,
             slices=slices,
             tempo=tempo,
             without=without,
