@@ -105,7 +105,7 @@ def test_log_is_held_through_an_outage_and_a_restart(start_cluster, tmp_path):
         )
         for command in ("status", "explain"):
             shown = quorate(command, f"--servers={cluster.servers[0]}").stdout.decode()
-            assert "ode 1 cannot archive: cannot " in shown
+            assert "cannot archive: cannot " in shown
         cluster.kill(1)
         cluster.restart(1)
         last, _ = write(cluster)

@@ -108,6 +108,12 @@ def test_date_gives_the_last_entry_that_is_not_later(level):
         replay_moment(archived.reader(), Moment(date_ms=dates[-1] + 1))
 
 
+def test_log_that_was_written_again_behind_a_later_piece_is_verified():
+    """The piece with entry 1 was not the first by name, and `verify` found no moment at all."""
+    archived = Archived(pieces=[(11, 12), (1, 15)])
+    assert spans_of(verify_archive(archived.reader())) == [(1, 15)]
+
+
 def test_refusals_name_the_nearest_moments():
     archived = Archived(pieces=[(1, 10), (21, 30), (41, 50)], snapshots=[25])
     with pytest.raises(NoSuchMomentError, match=r"nearest moments are index 10 and index 25 \(2"):

@@ -6,6 +6,8 @@ pieces may overlap. This module does not know which objects are needed.
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from itertools import chain, islice, takewhile
+from urllib.parse import unquote
 
 import msgspec
 
@@ -14,12 +16,16 @@ from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
 from quorate.archive.errors import DamageError, LaterReleaseError, reading
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
-from quorate.archive.piece_file import PieceContents, decode_piece, encode_piece
+from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents, decode_piece, encode_piece
+from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.raft.entry import Entry
 from quorate.replica.replicated_state import decode_section
 from quorate.storage.disk import Readable
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import read_sections
+
+_MAX_FOREIGN_OBJECTS = 100
+"""A folder whose `log/` begins with more objects of other kinds is no archive."""
 
 
 class _Label(msgspec.Struct):
@@ -53,10 +59,31 @@ class Archive:
         found = self._objects(names.LOG, names.before_pieces(ending_from))
         return filter(None, map(names.parse_piece, found))
 
+    def pieces_between(self, first: int, last: int) -> Iterator[Piece]:
+        """Lists the pieces with any of the entries from `first` to `last`."""
+        pieces = self.pieces(ending_from=first)
+        near = takewhile(lambda piece: piece.last < last + MAX_PIECE_ENTRIES, pieces)
+        return (piece for piece in near if piece.first <= last)
+
+    def has_first_entry(self) -> bool:
+        """Whether the log begins where the cluster began, so that it needs no snapshot."""
+        return any(self.pieces_between(1, 1))
+
+    def has(self, name: str) -> bool:
+        """Whether the piece or snapshot of this name exists."""
+        following = self._objects(name[: name.index("/") + 1], name[:-1])
+        return any(found.name == name for found in islice(following, 1))
+
     def snapshots(self, *, ending_from: int = 0) -> list[ArchivedSnapshot]:
         """Lists the snapshots that end with this entry or a later one, the oldest first."""
         found = self._objects(names.SNAPSHOTS, names.before_snapshots(ending_from))
         return list(filter(None, map(names.parse_snapshot, found)))
+
+    def has_objects(self) -> bool:
+        """Whether there is any piece or snapshot."""
+        pieces = islice(self._objects(names.LOG, ""), _MAX_FOREIGN_OBJECTS)
+        snapshots = islice(self._objects(names.SNAPSHOTS, ""), _MAX_FOREIGN_OBJECTS)
+        return any(chain(map(names.parse_piece, pieces), map(names.parse_snapshot, snapshots)))
 
     def _objects(self, folder: str, after: str) -> Iterator[StoredObject]:
         for name, size in self._store.objects(self._folder + folder, after=self._folder + after):
@@ -88,6 +115,34 @@ class Archive:
         """Writes the object by which readers find the archive."""
         label = msgspec.json.encode(_Label(self.cluster_id)) + b"\n"
         self._store.put(self._folder + names.LABEL, ReadableBytes(label))
+
+    def claim(self, origin: Origin) -> bool:
+        """Stores a cluster's origin; returns False if the archive belongs to another founding.
+
+        A store has no lock. But each founding writes its own name and then lists, so of two that
+        claim at the same time, at least one sees the other.
+        """
+        identities = self._identities()
+        if not identities:
+            content = ReadableBytes(msgspec.json.encode(origin) + b"\n")
+            self._store.put(self._folder + names.origin_name(origin.identity), content)
+            identities = self._identities()
+        return identities <= {origin.identity}
+
+    def origin(self) -> Origin:
+        """Returns that of the archive's cluster; `NO_ORIGIN` if the archive does not tell it."""
+        identities = self._identities()
+        if len(identities) != 1:
+            return NO_ORIGIN
+        name = self._folder + names.origin_name(identities.pop())
+        content = self._store.read(name)
+        try:
+            return NO_ORIGIN if content is None else msgspec.json.decode(content, type=Origin)
+        except ValueError as error:
+            raise DamageError(f"{self._store.location(name)} is damaged: remove it") from error
+
+    def _identities(self) -> set[str]:
+        return set(filter(None, map(names.parse_identity, self._objects(names.ORIGINS, ""))))
 
     def add_piece(self, contents: PieceContents, writer: str) -> Piece:
         data = encode_piece(contents)
@@ -128,9 +183,9 @@ def find_archive(store: ObjectStore) -> Archive:
     Raises:
         ArchiveError: there is none, or there are several.
     """
-    if (itself := _labelled(store, "")) is not None:
+    if (itself := _archive_in(store, "")) is not None:
         return itself
-    found = list(filter(None, (_labelled(store, f"{folder}/") for folder in store.folders())))
+    found = list(filter(None, (_archive_in(store, f"{folder}/") for folder in store.folders())))
     if len(found) > 1:
         choices = ", ".join(archive.location for archive in found)
         raise ArchiveError(
@@ -144,10 +199,12 @@ def find_archive(store: ObjectStore) -> Archive:
     return found[0]
 
 
-def _labelled(store: ObjectStore, folder: str) -> Archive | None:
+def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
     label = store.read(folder + names.LABEL)
-    if label is None:
-        return None
+    if label is None:  # a bucket's expiry rule takes it first; the folder is named by the id too
+        name = store.location(folder.removesuffix("/")).rstrip("/").rpartition("/")[2]
+        archive = Archive(store, unquote(name), folder)
+        return archive if archive.has_objects() else None
     try:
         return Archive(store, msgspec.json.decode(label, type=_Label).cluster_id, folder)
     except ValueError as error:

@@ -1,6 +1,7 @@
 """The names of an archive's objects. A listing alone tells which moments can be restored.
 
     archive.json
+    origins/5d41402abc4b2a76b9719d911017c592.json
     log/00000000/0012/0000000000124711-0000000000124650-e13fe0ff.log
     snapshots/0000000000120000-20261225T213522.123Z-e13fe0ff.snapshot
 
@@ -18,6 +19,7 @@ from urllib.parse import quote
 from quorate.archive.object_store import StoredObject
 
 LABEL = "archive.json"
+ORIGINS = "origins/"
 LOG = "log/"
 SNAPSHOTS = "snapshots/"
 
@@ -25,6 +27,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 _piece = re.compile(r"log/\d{8}/\d{4}/(\d{16})-(\d{16})-(\w{8})\.log", re.ASCII).fullmatch
 _snapshot = re.compile(r"snapshots/(\d{16})-([\dT.]{19}Z)-(\w{8})\.snapshot", re.ASCII).fullmatch
+_origin = re.compile(r"origins/(\w+)\.json", re.ASCII).fullmatch
 
 
 class Piece(NamedTuple):
@@ -84,6 +87,16 @@ def parse_snapshot(found: StoredObject) -> ArchivedSnapshot | None:
     except ValueError:
         return None
     return ArchivedSnapshot(int(match[1]), milliseconds_of(date), match[3], found.size)
+
+
+def origin_name(identity: str) -> str:
+    return f"{ORIGINS}{identity}.json"
+
+
+def parse_identity(found: StoredObject) -> str | None:
+    """Returns the identity in the name of an origin; None for an object of another kind."""
+    match = _origin(found.name)
+    return None if match is None else match[1]
 
 
 def writer_of(data_id: str) -> str:

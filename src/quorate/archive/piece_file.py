@@ -16,6 +16,8 @@ from quorate.storage.frames import Damage, Frame, encode_frame, frame_offset, re
 from quorate.storage.readables import ReadableBytes
 
 FORMAT_VERSION = 1
+MAX_PIECE_ENTRIES = 10_000
+"""Readers rely on it: names sort by the last entry, and this bounds the search for a first one."""
 
 
 class PieceContents(NamedTuple):

@@ -69,9 +69,8 @@ def _begin_with(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSna
 
 def _begin_with_first_entry(reader: ArchiveReader, findings: Findings) -> None:
     """Begins a span with entry 1, if the archive is as old as its cluster."""
-    oldest = next(reader.archive.pieces(), None)
     replay = Replay()
-    if oldest is not None and oldest.first == 1:
+    if reader.archive.has_first_entry():
         reader.play(replay, reader.stretch(after=0, until=1), until=1)
     if replay.index:
         _begin_span(findings, replay)

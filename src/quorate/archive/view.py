@@ -39,10 +39,13 @@ class Bookmark(NamedTuple):
     ending_from: int
     snapshot: ArchivedSnapshot | None
     piece: Piece | None
+    first_piece: Piece | None
+    """Without a snapshot, every moment needs the piece with entry 1."""
 
     def with_written(self, piece: Piece) -> "Bookmark":
         """Takes in a piece of this node, so that the loss of a new archive is noticed too."""
-        return self._replace(piece=self.piece or piece)
+        first_piece = self.first_piece or (piece if piece.first == 1 else None)
+        return self._replace(piece=self.piece or piece, first_piece=first_piece)
 
 
 def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> Listing:
@@ -57,7 +60,9 @@ def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> 
         known = bookmark.snapshot
         snapshots = archive.snapshots(ending_from=0 if known is None else known.last)
         pieces = list(archive.pieces(ending_from=bookmark.ending_from))
-        if (known is None or known in snapshots) and bookmark.piece in (None, *pieces):
+        first = bookmark.first_piece
+        has_beginning = known in snapshots if known else first is None or archive.has(first.name)
+        if has_beginning and bookmark.piece in (None, *pieces):
             return Listing(False, 0, max(snapshots, default=None), pieces)
     snapshot = max(archive.snapshots(), default=None)
     if snapshot is None:
@@ -79,6 +84,7 @@ class ArchiveView:
     def __init__(self, *, floor: int = 0) -> None:
         self.snapshot: ArchivedSnapshot | None = None
         self.last_piece: Piece | None = None
+        self._first_piece: Piece | None = None
         self._floor = floor
         self._runs = Runs()
         self._since_snapshot: set[Piece] = set()
@@ -95,6 +101,8 @@ class ArchiveView:
 
     def add_piece(self, piece: Piece) -> None:
         self._runs.add(piece.first, piece.last)
+        if piece.first == 1:
+            self._first_piece = piece
         if self.last_piece is None or piece.last > self.last_piece.last:
             self.last_piece = piece
         if piece.last > self._snapshot_index and piece not in self._since_snapshot:
@@ -112,7 +120,7 @@ class ArchiveView:
         ending_from = min(self.restorable_index, self.logged_index(log_start=log_start))
         piece = self.last_piece
         is_listed = piece is not None and piece.last >= ending_from
-        return Bookmark(ending_from, self.snapshot, piece if is_listed else None)
+        return Bookmark(ending_from, self.snapshot, piece if is_listed else None, self._first_piece)
 
     def logged_index(self, *, log_start: int) -> int:
         """Returns up to where the archive has what it needs of a log that begins after an index."""

@@ -26,6 +26,7 @@ _COMMANDS = {
     "swarm": "quorate.testing.swarm.command",
     "status": "quorate.cli.status",
     "explain": "quorate.cli.explain",
+    "acknowledge": "quorate.cli.acknowledge",
     "member": "quorate.cli.member",
     "upgrade": "quorate.cli.upgrade",
     "cert": "quorate.cli.cert",

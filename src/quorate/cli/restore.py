@@ -6,8 +6,10 @@ from pathlib import Path
 
 import click
 
+from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
+from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.interruption import interrupted_by_signals
@@ -83,16 +85,23 @@ def restore(
             check_is_unused(disk)
             replay = replay_source(opened, moment)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
-            _write(disk, replay, cluster_id, member)
+            archive = opened.archive.location if isinstance(opened, ArchiveReader) else ""
+            _write(disk, replay, cluster_id, member, archive)
     click.echo("\n".join(lines))
     click.echo(f"node {node} is the only member of the new cluster {cluster_id}")
     print_next_steps(cluster_id, member, data_dir)
+    if archive:
+        click.echo("to archive:   add --archive on every node; the old location will do")
 
 
-def _write(disk: DirectoryDisk, replay: Replay, cluster_id: str, member: Member) -> None:
+def _write(
+    disk: DirectoryDisk, replay: Replay, cluster_id: str, member: Member, archive: str
+) -> None:
     """Writes the directory. After a failure it is as before, so the command can be repeated."""
     before = set(disk.names())
     try:
+        if archive:  # so the node reports it if it is started without --archive
+            save_memory(disk, ArchiveMemory(archive))
         write_new_cluster(
             disk, replay, cluster_id=cluster_id, member=member, date_ms=wall_clock_ms()
         )

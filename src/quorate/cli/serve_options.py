@@ -468,4 +468,8 @@ def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
         store = open_store(options.archive)
     except ValueError as error:
         raise ConfigError(f"--archive: {error}") from error
-    return ArchiveSettings(store=store, keep_ms=None if days is None else days * 86_400_000)
+    return ArchiveSettings(
+        store=store,
+        hold_bytes=options.archive_hold,
+        keep_ms=None if days is None else days * 86_400_000,
+    )

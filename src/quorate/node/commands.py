@@ -142,6 +142,9 @@ QUORATE.add(
 )
 QUORATE.add("QUORATE.SESSION", "write", "Opens a session.")
 QUORATE.add(
+    "QUORATE.ACKNOWLEDGE finding", "admin noscript @quorate", "Ends a finding of this node."
+)
+QUORATE.add(
     "QUORATE.ASK member command [argument ...]",
     "admin noscript @quorate",
     "Asks another member a command.",

@@ -64,6 +64,8 @@ class Overview:
         describe_archive: set by the runtime of a node that has one.
         refusals: set by the node.
         disk: set by the node.
+        former_archive: set by the runtime; see `NodeStatus`.
+        acknowledge: set by the runtime; ends a finding, and returns whether the node had it.
         read_origin: set by the node; returns the cluster's origin once that is final.
         obstacle: see `NodeStatus`; set by the node.
         quarantine: set by the node.
@@ -87,6 +89,8 @@ class Overview:
         self.disk = DiskMeter()
         self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
         self.obstacle = ""
+        self.former_archive = ""
+        self.acknowledge: Callable[[str], bool] = lambda _finding: False
         self.quarantine: Quarantine | None = None
         self.healing = Healing(info.data_id)
         self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
@@ -221,6 +225,7 @@ class Overview:
             has_listen_options=info.has_listen_options,
             is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
             findings=(),
+            former_archive=self.former_archive,
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

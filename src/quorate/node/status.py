@@ -107,6 +107,9 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
         lag_ms: it may lack the writes of this last time; 0 if it has all that the node has.
         is_writer: whether this node writes it; else the node stands by.
         trouble: why this node cannot read or write it; empty if it can.
+        failed_work: what `trouble` is about: `log`, `snapshot` or `removal`.
+        lost_index: it has lost objects that it had at this index; 0 if not, or if acknowledged.
+        gaps: the first and the last index of each gap that was not acknowledged.
     """
 
     location: str
@@ -114,6 +117,9 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     lag_ms: int
     is_writer: bool
     trouble: str
+    failed_work: str = "log"
+    lost_index: int = 0
+    gaps: tuple[tuple[int, int], ...] = ()
 
 
 class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -206,6 +212,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
         archive: None without `--archive`.
+        former_archive: without `--archive`, where its data was archived before, if anywhere.
         refusals: the limits at which it has refused commands lately.
         refused_connections: how many it has refused lately at its limit.
         disk: of its data directory.
@@ -268,6 +275,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     tls_mode: str = "off"
     certificates: tuple[CertificateStatus, ...] = ()
     archive: ArchiveStatus | None = None
+    former_archive: str = ""
     durable_index: int | None = None
     refusals: tuple[RefusalStatus, ...] = ()
     refused_connections: int = 0

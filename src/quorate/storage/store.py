@@ -124,6 +124,16 @@ class Store:
         save_identity(disk, identity)
         return cls(disk, identity, log, snapshots, restart)
 
+    @property
+    def disk(self) -> Disk:
+        """The directory, for files that other parts keep there."""
+        return self._disk
+
+    @property
+    def live_segments(self) -> range:
+        """The numbers of the segments that a start would need. Can be read from any thread."""
+        return self._log.live_segments
+
     def take_durable_state(self) -> DurableState:
         """Returns what the disk held when the store was opened, for the Raft core. Works once.
 

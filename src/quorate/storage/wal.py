@@ -100,6 +100,11 @@ class WriteAheadLog:
         """Bytes of the newest term and vote and of all live entries; see `live_log`."""
         return self._live.raft_state_bytes
 
+    @property
+    def live_segments(self) -> range:
+        """The numbers of the segments that were not dead at the last sync."""
+        return range(self._first_live_segment, self._active.number + 1)
+
     def append(self, write: LogWrite) -> None:
         """Writes one frame, which is durable after the next `sync`.
 

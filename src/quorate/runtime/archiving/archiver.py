@@ -15,6 +15,8 @@ from quorate.node.node import Node
 from quorate.node.status import ArchiveStatus
 from quorate.runtime.archiving.attempts import Attempts
 from quorate.runtime.archiving.log_copier import LogCopier
+from quorate.runtime.archiving.loss_watch import LossWatch
+from quorate.runtime.archiving.memory_keeper import MemoryKeeper
 from quorate.runtime.archiving.settings import (
     FINAL_WRITE_TIMEOUT_S,
     IDLE_LISTING_S,
@@ -40,15 +42,23 @@ class Archiver:
         settings: of the archive.
         node: its log is read and held.
         store: its data directory.
+        keeper: has its memory of the archive.
     """
 
-    def __init__(self, settings: ArchiveSettings, node: Node, store: Store) -> None:
+    def __init__(
+        self, settings: ArchiveSettings, node: Node, store: Store, keeper: MemoryKeeper
+    ) -> None:
         self._raft = node.raft
         self._data_id = store.identity.data_id
         archive = Archive(settings.store, store.identity.cluster_id)
-        self._log = LogCopier(archive, node, self._data_id)
+        self._keeper = keeper
+        keeper.use_location(archive.location)
+        self._losses = LossWatch(archive, keeper, keep_ms=settings.keep_ms)
+        self._log = LogCopier(
+            archive, node, self._data_id, self._losses, hold_bytes=settings.hold_bytes
+        )
         self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
-        self._rounds = Attempts("archive its log")
+        self._rounds = Attempts("log")
         # Nodes that stand by wait for different times, so that only one takes over.
         self._patience_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
         self._listed_at_s = self._complete_at_s = _now_s()
@@ -74,17 +84,25 @@ class Archiver:
             self._snapshots.task.cancel()
 
     def _status(self) -> ArchiveStatus:
+        memory = self._keeper.memory
+        attempts = (self._rounds, self._snapshots.copies, self._snapshots.removals)
+        failed = next((each for each in attempts if each.trouble), self._rounds)
         return ArchiveStatus(
             location=self._log.archive.location,
             restorable_index=self._log.view.restorable_index,
             lag_ms=round((_now_s() - self._complete_at_s) * 1000) if self._is_behind else 0,
             is_writer=self._log.is_writer,
-            trouble=self._rounds.trouble or self._snapshots.trouble,
+            trouble=failed.trouble,
+            failed_work=failed.work,
+            lost_index=0 if memory.loss is None else memory.loss.last_index,
+            gaps=memory.gaps,
         )
 
     async def _run(self) -> None:
         while True:
             if not self._is_member or not (self._log.has_listed or self._knows_writers):
+                if self._raft.leader is None:  # then the store is not to blame for a lag
+                    self._complete_at_s = _now_s()
                 await asyncio.sleep(_POLL_S)
             elif await self._rounds.run(self._round()):
                 await self._wait_for_entries()
@@ -103,6 +121,7 @@ class Archiver:
         copier.clock.measure(monotonic_us(), wall_clock_ms())
         has_work = copier.logged_index < due or copier.is_broken
         period_s = WRITER_LISTING_S if has_work and copier.is_writer else IDLE_LISTING_S
+        period_s = min(period_s, self._losses.recheck_s)
         if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
             await self._list()
         if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
@@ -116,6 +135,7 @@ class Archiver:
                 copier.is_writer = True
                 log.info("this node writes the archive from index %d on", copier.logged_index + 1)
         await self._write()
+        await self._losses.follow(copier.view)
         if copier.view.restorable_index >= due:
             self._complete_at_s = began_at_s
 
@@ -133,6 +153,7 @@ class Archiver:
     async def _write(self) -> None:
         # A term may have begun during the wait and the listing.
         self._log.clock.measure(monotonic_us(), wall_clock_ms())
+        await self._log.add_label()
         await self._snapshots.begin_if_due(_now_s())
         if self._log.is_writer:
             await self._log.write()

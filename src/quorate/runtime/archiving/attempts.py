@@ -1,4 +1,4 @@
-"""Work on the archive that is repeated until it succeeds, with one warning for each outage."""
+"""Work on the archive that is repeated until it succeeds. Its failures become findings."""
 
 import logging
 from collections.abc import Awaitable
@@ -13,14 +13,15 @@ class Attempts:
     """The attempts at one kind of work.
 
     Args:
-        action: names it in the log, such as `archive the log`.
+        work: see `ArchiveStatus.failed_work`.
 
     Attributes:
+        work: see above.
         trouble: why the last attempt has failed; empty if it has not.
     """
 
-    def __init__(self, action: str) -> None:
-        self._action = action
+    def __init__(self, work: str) -> None:
+        self.work = work
         self.trouble = ""
 
     async def run(self, work: Awaitable[None]) -> bool:
@@ -30,14 +31,10 @@ class Attempts:
             await work
         except (ArchiveError, StorageError) as error:
             self.trouble = str(error)
-            if is_first_failure:
-                log.warning("the node cannot %s, and will try again: %s", self._action, error)
         except Exception as error:  # the store's library may raise anything; clients go on
             self.trouble = f"unexpected failure: {error!r}"
             if is_first_failure:
-                log.exception("the node cannot %s, and will try again", self._action)
+                log.exception("the node cannot archive, and will try again")
         else:
-            if self.trouble:
-                log.info("the node can %s again", self._action)
             self.trouble = ""
         return not self.trouble

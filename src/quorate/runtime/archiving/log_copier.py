@@ -7,14 +7,17 @@ from quorate.archive.archive import Archive
 from quorate.archive.clock_offset import ClockComparison
 from quorate.archive.names import writer_of
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.piece_file import PieceContents
+from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents
 from quorate.archive.view import ArchiveView, Bookmark, list_end
+from quorate.codec.origin import Origin
 from quorate.node.node import Node
+from quorate.runtime.archiving.loss_watch import LossWatch
 from quorate.runtime.background import in_background
 
 PIECE_BYTES = 4 * 1024 * 1024
-PIECE_ENTRIES = 10_000
 """A piece has no more, unless it is a single entry."""
+MAX_HOLD_FOR_LOST_BYTES = 128 * 1024 * 1024
+"""An archive that has disappeared may never come back, so `--archive-hold never` does not apply."""
 
 
 class LogCopier:
@@ -30,7 +33,12 @@ class LogCopier:
         is_writer: whether this node writes; `list` clears it if another one does.
     """
 
-    def __init__(self, archive: Archive, node: Node, data_id: str) -> None:
+    def __init__(
+        self, archive: Archive, node: Node, data_id: str, losses: LossWatch, *, hold_bytes: int
+    ) -> None:
+        self._losses = losses
+        # Less than the limit, at which the entries for the present archive would be dropped too.
+        self._hold_for_lost_bytes = min(hold_bytes, MAX_HOLD_FOR_LOST_BYTES) * 3 // 4
         self.archive = archive
         self.writer = writer_of(data_id)
         self.clock = ClockComparison(node.raft)
@@ -40,7 +48,8 @@ class LogCopier:
         self._bookmark: Bookmark | None = None
         self._logged_at_listing = 0
         self._compared_index = 0
-        self._has_label = False
+        self._overview = node.overview
+        self._labelled_as: Origin | None = None
 
     @property
     def has_listed(self) -> bool:
@@ -64,19 +73,20 @@ class LogCopier:
     async def list(self) -> None:
         """Takes in what other nodes have written."""
         logged_before = self.logged_index
+        if await self._losses.check_return():
+            self._bookmark = None
         listing = await in_background(
             partial(list_end, self.archive, self._bookmark, log_start=self._raft.log_start.index)
         )
+        if listing.is_whole:
+            await self._losses.check_witnesses()
         view = self.view = self.view.with_listing(listing)
         if view.is_of_another_cluster(self._known_writers):
-            self._refuse(
-                f"another cluster with the id {self.archive.cluster_id} has written "
-                f"{self.archive.location}"
-            )
+            self._refuse_other_cluster()
         if listing.is_whole:
             self._compared_index = 0
             await self._compare_histories()
-            last, self._has_label = view.last_piece, False
+            last, self._labelled_as = view.last_piece, None
             self.is_writer = self._raft.is_leader if last is None else last.writer == self.writer
         else:
             # Of two writers that are equally far, the one with the lesser name goes on.
@@ -85,25 +95,45 @@ class LogCopier:
                 self.is_writer = False
         self._bookmark = view.bookmark(log_start=self._raft.log_start.index)
         self._logged_at_listing = self.logged_index
-        self._replica.hold_log(after=self.logged_index)
+        self._losses.note_witnesses(self._bookmark)
+        self._hold_log()
+        await self._losses.check_known_gaps()
+        await self._losses.follow(view)
+
+    async def add_label(self) -> None:
+        """Writes origin and label if they may be missing, which tests a standby's rights too."""
+        origin = self._overview.read_origin()
+        if origin == self._labelled_as:
+            return
+        if origin.identity and not await in_background(partial(self.archive.claim, origin)):
+            self._refuse_other_cluster()
+        await in_background(self.archive.add_label)
+        self._labelled_as = origin
 
     async def write(self) -> None:
         """Adds the entries that are committed now."""
         assert self._bookmark is not None, "a listing comes first"
         await self._compare_histories()
-        if not self._has_label:
-            await in_background(self.archive.add_label)
-            self._has_label = True
         goal = self._raft.commit_index
         while (logged := self.logged_index) < goal:
-            last = min(goal, logged + PIECE_ENTRIES)
+            last = min(goal, logged + MAX_PIECE_ENTRIES)
             entries = self._raft.committed_entries(logged + 1, last, PIECE_BYTES)
+            if self._losses.is_lost(logged + 1, entries[-1].index, self.writer):
+                entries = entries[:-1] or entries
             contents = PieceContents(entries, self.clock.offsets(first_term=entries[0].term))
             piece = await in_background(partial(self.archive.add_piece, contents, self.writer))
             self.view.add_piece(piece)
             self._compared_index = max(self._compared_index, piece.last)
             self._bookmark = self._bookmark.with_written(piece)
-            self._replica.hold_log(after=self.logged_index)
+            self._losses.note_witnesses(self._bookmark)
+            self._hold_log()
+
+    def _hold_log(self) -> None:
+        """Keeps what the archive lacks, and what a share that is not mounted will lack."""
+        after, lost_after = self.logged_index, self._losses.lost_after
+        if lost_after is not None and self._replica.raft_state_bytes <= self._hold_for_lost_bytes:
+            after = min(after, max(lost_after, self._raft.log_start.index))
+        self._replica.hold_log(after=after)
 
     async def _compare_histories(self) -> None:
         """Compares the latest entry that the archive and the node both have.
@@ -121,6 +151,12 @@ class LogCopier:
                 "cluster runs on copies of data directories"
             )
         self._compared_index = index
+
+    def _refuse_other_cluster(self) -> NoReturn:
+        archive = self.archive
+        self._refuse(
+            f"another cluster with the id {archive.cluster_id} has written {archive.location}"
+        )
 
     def _refuse(self, reason: str) -> NoReturn:
         """Forgets the archive, so that the next listing checks all of it again."""

@@ -12,6 +12,8 @@ WRITER_LISTING_S = 10.0
 """After this time the writer notices a second one, or that the archive has lost its end."""
 IDLE_LISTING_S = 60.0
 """After this time a node without new entries notices that."""
+FIRST_RECHECK_S = 3.0
+"""After this time a node notices that a fresh loss or gap has ended."""
 FINAL_WRITE_TIMEOUT_S = 3.0
 """How long a stopping node tries to archive its last entries."""
 
@@ -22,8 +24,10 @@ class ArchiveSettings:
 
     Attributes:
         store: has a folder for each cluster.
+        hold_bytes: of the log that a node keeps for the archive.
         keep_ms: moments of this age stay restorable; None to remove nothing.
     """
 
     store: ObjectStore
+    hold_bytes: int = 0
     keep_ms: int | None = None

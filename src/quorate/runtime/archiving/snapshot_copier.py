@@ -34,6 +34,8 @@ class SnapshotCopier:
 
     Attributes:
         task: the copy that is under way.
+        copies: the attempts to copy a snapshot.
+        removals: the attempts to remove old objects.
     """
 
     def __init__(
@@ -44,13 +46,9 @@ class SnapshotCopier:
         self._replica = node.replica
         self._snapshots = snapshots
         self._keep_ms = keep_ms
-        self._copies = Attempts("archive a snapshot")
-        self._removals = Attempts("remove old objects from the archive")
+        self.copies = Attempts("snapshot")
+        self.removals = Attempts("removal")
         self._broken_since_s: float | None = None
-
-    @property
-    def trouble(self) -> str:
-        return self._copies.trouble or self._removals.trouble
 
     async def begin_if_due(self, now_s: float) -> None:
         """Begins a copy if the archive needs one, or has the node take a snapshot for it."""
@@ -76,7 +74,7 @@ class SnapshotCopier:
         if not self._log.is_broken:
             self._broken_since_s = None
             if not self._log.is_writer:
-                self._copies.trouble = self._removals.trouble = ""
+                self.copies.trouble = self.removals.trouble = ""
             return self._log.is_writer
         if self._broken_since_s is None:
             self._broken_since_s = now_s
@@ -90,10 +88,10 @@ class SnapshotCopier:
             self._replica.request_snapshot()
 
     async def _copy_and_remove(self, file: File, name: str) -> None:
-        if not await self._copies.run(self._copy(file, name)):
+        if not await self.copies.run(self._copy(file, name)):
             await asyncio.sleep(_PAUSE_S)
         elif self._keep_ms is not None:
-            await self._removals.run(self._remove_old(self._keep_ms))
+            await self.removals.run(self._remove_old(self._keep_ms))
         self.task = None
 
     async def _copy(self, file: File, name: str) -> None:

@@ -1,0 +1,124 @@
+"""What a node remembers of its archive, in the file `archived.json` of its data directory.
+
+An empty folder may be a new archive, or a share that is not mounted. Only a node that has seen
+objects there can tell. So it remembers some of them, the *witnesses*, and looks for them again.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from quorate.archive.archive import Archive
+from quorate.archive.gaps import Gap
+from quorate.archive.names import ArchivedSnapshot, Piece
+from quorate.codec.errors import DECODER_ERRORS, DecodeError
+from quorate.storage.disk import Disk, replace_file
+
+FILE_NAME = "archived.json"
+MAX_GAPS = 16
+"""Of more gaps, the latest ones are remembered."""
+_LEAST_KEEP_MS = 86_400_000
+"""Another node may have the lowest `--archive-keep-days`."""
+
+
+class Witness(NamedTuple):
+    """The name of an object that was in the archive, and the index of its last entry."""
+
+    name: str
+    last: int
+
+
+class Loss(msgspec.Struct, frozen=True):
+    """Objects have disappeared. The archive is back when all `missing` ones are.
+
+    `reached` and `gaps` are those of the memory at that time.
+    """
+
+    missing: tuple[Witness, ...]
+    reached: int
+    gaps: tuple[Gap, ...]
+
+    @property
+    def last_index(self) -> int:
+        """The latest entry that the archive is known to have had."""
+        return max(self.reached, *(witness.last for witness in self.missing))
+
+
+class ArchiveMemory(msgspec.Struct, frozen=True):
+    """One archive, as one node knows it.
+
+    Attributes:
+        location: of the cluster's part.
+        witnesses: the object with which the latest moment begins, and the last piece.
+        reached: the latest moment that was restorable; gaps are known up to there.
+        gaps: those that were not acknowledged.
+        loss: the first one that was not acknowledged.
+    """
+
+    location: str
+    witnesses: tuple[Witness, ...] = ()
+    reached: int = 0
+    gaps: tuple[Gap, ...] = ()
+    loss: Loss | None = None
+
+    def with_witnesses(self, parts: Iterable[Piece | ArchivedSnapshot | None]) -> "ArchiveMemory":
+        witnesses = (Witness(part.name, part.last) for part in parts if part is not None)
+        return replace(self, witnesses=tuple(dict.fromkeys(witnesses)))
+
+    def with_loss(self, missing: tuple[Witness, ...]) -> "ArchiveMemory":
+        loss = self.loss or Loss(missing, self.reached, self.gaps)
+        return ArchiveMemory(self.location, gaps=self.gaps, loss=loss)
+
+    def before_loss(self) -> "ArchiveMemory":
+        """Returns the memory for an archive that is back. A loss that was acknowledged stays so."""
+        if self.loss is None:
+            return self
+        return ArchiveMemory(self.location, self.loss.missing, self.loss.reached, self.loss.gaps)
+
+    def with_gaps(self, gaps: Iterable[Gap]) -> "ArchiveMemory":
+        return replace(self, gaps=tuple(sorted(set(gaps))[-MAX_GAPS:]))
+
+
+def missing_witnesses(
+    archive: Archive, witnesses: Iterable[Witness], *, keep_ms: int | None
+) -> tuple[Witness, ...]:
+    """Returns those that are gone, unless `--archive-keep-days` may have removed them."""
+    missing = [witness for witness in witnesses if not archive.has(witness.name)]
+    snapshots = archive.snapshots() if missing else []
+    age_ms = min(keep_ms or _LEAST_KEEP_MS, _LEAST_KEEP_MS)
+    old = [each.last for each in snapshots if each.date_ms <= snapshots[-1].date_ms - age_ms]
+    return tuple(witness for witness in missing if witness.last > max(old, default=0))
+
+
+def is_back(archive: Archive, loss: Loss, *, keep_ms: int | None) -> bool:
+    """Whether the archive has the lost objects again; old ones may have been removed since."""
+    is_any_there = any(archive.has(witness.name) for witness in loss.missing)
+    return is_any_there and not missing_witnesses(archive, loss.missing, keep_ms=keep_ms)
+
+
+def save_memory(disk: Disk, memory: ArchiveMemory | None) -> None:
+    """Replaces the file, durably; None removes it."""
+    if memory is not None:
+        replace_file(disk, FILE_NAME, msgspec.json.encode(memory) + b"\n")
+    elif FILE_NAME in disk.names():
+        disk.remove(FILE_NAME)
+        disk.sync_directory()
+
+
+def load_memory(disk: Disk) -> ArchiveMemory | None:
+    """Returns None if the node has never archived.
+
+    Raises:
+        DecodeError: the file is damaged.
+    """
+    if FILE_NAME not in disk.names():
+        return None
+    file = disk.open(FILE_NAME)
+    content = file.read_all()
+    file.close()
+    try:
+        return msgspec.json.decode(content, type=ArchiveMemory)
+    except DECODER_ERRORS as error:
+        raise DecodeError(f"{disk.location(FILE_NAME)} is damaged") from error
