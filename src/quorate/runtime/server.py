@@ -28,8 +28,7 @@ from quorate.node.status import NodeInfo, NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.access import Access
-from quorate.runtime.archiving.archiver import Archiver
-from quorate.runtime.archiving.memory_keeper import MemoryKeeper
+from quorate.runtime.archiving.service import ArchiveService
 from quorate.runtime.archiving.settings import ArchiveSettings
 from quorate.runtime.ask import AccessRefusedError
 from quorate.runtime.backup_worker import BackupWorker
@@ -318,8 +317,7 @@ async def _run(
         save_quarantine=store.mark_quarantined,
         tls=tls,
     )
-    keeper = MemoryKeeper(store.disk, node.overview)
-    archiver = None if config.archive is None else Archiver(config.archive, node, store, keeper)
+    archiving = ArchiveService(config.archive, node, store)
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
     driver.allow_candidacy(is_allowed=not is_founding)
@@ -337,9 +335,7 @@ async def _run(
             await peers.accept(links.incoming_protocol)
             _log_start(info, identity.node, config.memory)
             driver.start()
-            keeper.start()
-            if archiver is not None:
-                archiver.start()
+            archiving.start()
             if is_founding:
                 await _found(config, driver, identity, partial(_access, config, tls), stop)
             await stop.wait()
@@ -348,9 +344,7 @@ async def _run(
     spools.close()
     peers.close()
     await links.close()
-    if archiver is not None:
-        await archiver.stop(writes_rest=stop.failure is None)
-    await keeper.stop()
+    await archiving.stop(writes_rest=stop.failure is None)
     if stop.failure is not None:
         raise stop.failure
     log.info("node %d has stopped", identity.node)
