@@ -268,6 +268,7 @@ class Server:
             boot=1,
             client_address="",
             levels=self.node.level.levels,
+            features=self._cluster.features,
             date_ms=self.date_ms,
             memory_bytes=self.node.overview.info.memory_bytes,
         )
@@ -432,9 +433,10 @@ class Cluster:
         admin_password: with which all nodes start.
         memories: what the nodes may use, by id; unknown by default.
         timer: ends the slices of long commands; without one, they do not pause.
+        features: that all nodes announce.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keywords with defaults
         self,
         size=3,
         *,
@@ -447,7 +449,9 @@ class Cluster:
         admin_password=None,
         memories=None,
         timer=None,
+        features=(),
     ):
+        self.features = features
         self.memories = memories or {}
         self.timer = timer
         self.rng = random.Random(seed)

@@ -30,6 +30,7 @@ _COMMANDS = {
     "member": "quorate.cli.member",
     "upgrade": "quorate.cli.upgrade",
     "cert": "quorate.cli.cert",
+    "compare": "quorate.cli.compare",
     "snapshot": "quorate.cli.snapshot",
     "backup": "quorate.cli.backup",
     "recover": "quorate.cli.recover",

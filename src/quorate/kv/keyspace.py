@@ -27,6 +27,8 @@ DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 """The longest value from level 2 on. Each server refuses shorter ones as it is configured."""
 
+DEFAULT_COMPARE_PERIOD_S: Final = 3600
+
 FREED_PER_MS = 20
 """How many expired keys are freed for each millisecond between the dates of two entries.
 
@@ -99,6 +101,7 @@ class Keyspace:
         is_max_memory_proposed: whether it is a default that a leader has proposed.
         is_max_memory_fitted: whether the last such default came from the memory of the voters.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
+        compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
         expired_keys: how many were freed; no part of the replicated state.
     """
@@ -110,6 +113,7 @@ class Keyspace:
         self.is_max_memory_proposed = False
         self.is_max_memory_fitted = False
         self.max_work_ms = DEFAULT_MAX_WORK_MS
+        self.compare_period_s = DEFAULT_COMPARE_PERIOD_S
         self.expired_keys = 0
         self.clock = Clock()
         self.scripts = ScriptStore()

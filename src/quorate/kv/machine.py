@@ -28,9 +28,11 @@ from quorate.kv.requests import (
     DROPPED_REPLY,
     LONG_WRITE_BYTES,
     OK_REPLY,
+    ChosenSetting,
     LongTransaction,
     ProposeMaxMemory,
     Request,
+    SetComparePeriod,
     SetMaxMemory,
     SetMaxWork,
     Transaction,
@@ -165,7 +167,7 @@ class KeyValueMachine:
             return self._execute_transaction(write.user, write.watched, write, size)
         if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
             return self._change_users(write)
-        if isinstance(write, (SetMaxMemory, SetMaxWork)):
+        if isinstance(write, (SetMaxMemory, SetMaxWork, SetComparePeriod)):
             return self._change_setting(write)
         if isinstance(write, ProposeMaxMemory):
             return self._take_default_max_memory(write)
@@ -190,12 +192,14 @@ class KeyValueMachine:
             self._set_users(msgspec.structs.replace(users, index=self._call.index))
         return encode_reply(reply)
 
-    def _change_setting(self, change: SetMaxMemory | SetMaxWork) -> bytes:
-        if self._level < (WORK_LEVEL if isinstance(change, SetMaxWork) else COLLECTIONS_LEVEL):
+    def _change_setting(self, change: ChosenSetting) -> bytes:
+        if self._level < (COLLECTIONS_LEVEL if isinstance(change, SetMaxMemory) else WORK_LEVEL):
             return level1.MALFORMED
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
         if isinstance(change, SetMaxWork):
             self._keyspace.max_work_ms = change.time_ms
+        elif isinstance(change, SetComparePeriod):
+            self._keyspace.compare_period_s = change.period_s
         else:
             self._keyspace.max_memory = change.size
             self._keyspace.is_max_memory_chosen = self._level >= WORK_LEVEL
@@ -356,9 +360,11 @@ class KeyValueMachine:
         keyspace = self._keyspace
         if is_entry_open:
             counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
-            return Figures(counts, *self._noted_totals)
+            return Figures(counts, *self._noted_totals, self.compare_period_s)
         counts = [database.counts() for database in keyspace.databases]
-        return Figures(counts, keyspace.size, keyspace.max_memory, keyspace.max_work_ms)
+        return Figures(
+            counts, keyspace.size, keyspace.max_memory, keyspace.max_work_ms, self.compare_period_s
+        )
 
     def _note_figures(self) -> None:
         keyspace = self._keyspace
@@ -367,6 +373,11 @@ class KeyValueMachine:
         for number, database in enumerate(keyspace.databases):
             if database.size:
                 self._noted_counts[number] = database.quick_counts()
+
+    @property
+    def compare_period_s(self) -> int:
+        """See `Keyspace`."""
+        return self._keyspace.compare_period_s
 
     @property
     def expired_keys(self) -> int:

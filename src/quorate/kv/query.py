@@ -33,12 +33,14 @@ class Figures(msgspec.Struct, frozen=True):
         data_bytes: their computed memory.
         max_memory: the limit on that; 0 for none.
         max_work_ms: the ceiling on the work of one command, from level 7 on.
+        compare_period_s: how often nodes compare their contents, from level 7 on.
     """
 
     databases: list[tuple[int, int, int]]
     data_bytes: int
     max_memory: int
     max_work_ms: int
+    compare_period_s: int
 
 
 def read(*words: bytes, database: int = 0) -> Query:

@@ -146,7 +146,20 @@ class ProposeMaxMemory(
     is_fitted: bool = True
 
 
-Setting = SetMaxMemory | SetMaxWork | ProposeMaxMemory
+GREATEST_COMPARE_PERIOD_S = 366 * 86_400
+
+
+class SetComparePeriod(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17
+):
+    """`CONFIG SET compare-period-s`, from level 7 on; see `Request`."""
+
+    user: str
+    period_s: Annotated[int, msgspec.Meta(ge=0, le=GREATEST_COMPARE_PERIOD_S)]
+
+
+ChosenSetting = SetMaxMemory | SetMaxWork | SetComparePeriod
+Setting = ChosenSetting | ProposeMaxMemory
 
 
 class Failure(

@@ -12,7 +12,7 @@ from quorate.kv.database import Database
 from quorate.kv.database_walk import DatabaseWalk
 from quorate.kv.errors import MalformedError
 from quorate.kv.hash_value import Hash
-from quorate.kv.keyspace import Keyspace
+from quorate.kv.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
 from quorate.kv.list_value import List
 from quorate.kv.packing import unpack
 from quorate.kv.script_store import Library, SavedScript
@@ -48,6 +48,7 @@ class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     is_max_memory_chosen: bool = False
     is_max_memory_proposed: bool = False
     is_max_memory_fitted: bool = False
+    compare_period_s: int = DEFAULT_COMPARE_PERIOD_S
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -87,6 +88,7 @@ def _changed_settings(keyspace: Keyspace) -> Settings | None:
         keyspace.is_max_memory_chosen,
         keyspace.is_max_memory_proposed,
         keyspace.is_max_memory_fitted,
+        keyspace.compare_period_s,
     )
     return None if settings == Settings() else settings
 
@@ -165,6 +167,11 @@ def is_string_part(part: object) -> bool:
     return part[0] in (_MORE_OF_STRING, _END_OF_STRING) and isinstance(part[1], bytes)
 
 
+def decode_section(section: bytes) -> Section:
+    """Decodes a section that `snapshot` has returned."""
+    return _decoder.decode(section)
+
+
 def restore(section: bytes, keyspace: Keyspace) -> Users | None:
     """Adds one section of a snapshot to a new keyspace; returns the users if it has them.
 
@@ -172,7 +179,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         MalformedError: the bytes are not a section.
     """
     try:
-        contents = _decoder.decode(section)
+        contents = decode_section(section)
         database = keyspace.databases[contents.database]
     except (msgspec.DecodeError, UnicodeDecodeError, IndexError) as error:
         raise MalformedError(f"not a section of a keyspace: {error}") from error
@@ -197,6 +204,7 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
         keyspace.is_max_memory_proposed = contents.settings.is_max_memory_proposed
         keyspace.is_max_memory_fitted = contents.settings.is_max_memory_fitted
+        keyspace.compare_period_s = contents.settings.compare_period_s
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:

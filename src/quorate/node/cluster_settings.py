@@ -1,14 +1,24 @@
-"""`CONFIG SET` of `maxmemory` and `max-work-ms`. They belong to the cluster, so it is a write."""
+"""`CONFIG SET` of the settings that belong to the cluster, which is a write."""
 
 import re
 
 from quorate.kv.collection import COLLECTIONS_LEVEL
 from quorate.kv.errors import CommandError
-from quorate.kv.requests import SetMaxMemory, SetMaxWork
+from quorate.kv.requests import (
+    GREATEST_COMPARE_PERIOD_S,
+    ChosenSetting,
+    SetComparePeriod,
+    SetMaxMemory,
+    SetMaxWork,
+)
 from quorate.kv.syntax import MAX_INTEGER, is_integer
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS, WORK_LEVEL
 
-_LEVELS = {b"maxmemory": COLLECTIONS_LEVEL, b"max-work-ms": WORK_LEVEL}
+_LEVELS = {
+    b"maxmemory": COLLECTIONS_LEVEL,
+    b"max-work-ms": WORK_LEVEL,
+    b"compare-period-s": WORK_LEVEL,
+}
 _UNITS = {
     b"": 1,
     b"b": 1,
@@ -39,7 +49,7 @@ def _name_and_value(words: list[bytes], level: int) -> tuple[bytes, bytes] | Non
             return None
 
 
-def parse_setting(words: list[bytes], level: int, user: str) -> SetMaxMemory | SetMaxWork | None:
+def parse_setting(words: list[bytes], level: int, user: str) -> ChosenSetting | None:
     """Returns the write of such a call by this user; None for any other call of `CONFIG`."""
     match _name_and_value(words, level):
         case (b"maxmemory", value):
@@ -47,6 +57,9 @@ def parse_setting(words: list[bytes], level: int, user: str) -> SetMaxMemory | S
             if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:
                 raise set_failed("maxmemory", "argument must be a memory value")
             return SetMaxMemory(user, size)
+        case (b"compare-period-s", value):
+            period_s = parse_between("compare-period-s", value, 0, GREATEST_COMPARE_PERIOD_S)
+            return SetComparePeriod(user, period_s)
         case (_, value):
             time_ms = parse_between("max-work-ms", value, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS)
             return SetMaxWork(user, time_ms)

@@ -18,12 +18,13 @@ from quorate.node.slow_log import MAX_SLOW_LOG_LENGTH
 _HELP = {
     "GET <pattern> [<pattern> ...]": "Return settings and their values.",
     "SET <setting> <value> [...]": (
-        "Set maxmemory, max-work-ms, slowlog-* or latency-monitor-threshold; accept the present "
-        "value of others."
+        "Set maxmemory, max-work-ms, compare-period-s, slowlog-* or latency-monitor-threshold; "
+        "accept the present value of others."
     ),
     "RESETSTAT": "Count from 0 again what INFO shows, and the durations and errors of commands.",
 }
 _ADVICE = {
+    "compare-period-s": "set it alone, outside of MULTI",
     "max-work-ms": "set it alone, outside of MULTI",
     "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
     "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
@@ -67,6 +68,7 @@ def config(
     settings = _settings(limits, level, figures.max_memory, meter)
     if level >= WORK_LEVEL:
         settings["max-work-ms"] = str(figures.max_work_ms)
+        settings["compare-period-s"] = str(figures.compare_period_s)
     match [words[1].upper(), *words[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")
@@ -121,7 +123,7 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     """Refuses a change."""
     shown = printable(name)
     present = settings.get(shown.lower())
-    if present is None and shown.lower() == "max-work-ms":
+    if present is None and shown.lower() in {"max-work-ms", "compare-period-s"}:
         raise set_failed(shown, f"it needs level {WORK_LEVEL}, and this cluster has an earlier one")
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")

@@ -154,6 +154,8 @@ class LocalCommands:
                 return self._server.snapshot(self._look(connections).status)
             case "quorate.acknowledge":
                 return int(self._overview.acknowledge(arguments[1].decode(errors="replace")))
+            case "quorate.compare":
+                return self._overview.comparer.begin_round(now, leader_address=leader_address)
             case "quorate.level":
                 if len(self._overview.stamps.checked(arguments)) != 2:
                     raise CommandError("wrong number of arguments for 'quorate.level' command")

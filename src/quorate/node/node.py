@@ -13,9 +13,11 @@ import random
 
 import msgspec
 
+from quorate.kv.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
 from quorate.kv.users import Users
+from quorate.node.comparison.comparer import Comparer
 from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
 from quorate.node.known_users import KnownUsers
@@ -34,7 +36,7 @@ from quorate.node.settings import NodeSettings
 from quorate.node.status import NodeInfo, NodeStatus
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
-from quorate.raft.ready import DurableState
+from quorate.raft.ready import DurableState, Envelope
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
@@ -42,6 +44,7 @@ from quorate.replica.settings import ReplicaLimits
 from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
 from quorate.storage.quarantine import Quarantine
+from quorate.wire.announcement import COMPARISON
 from quorate.wire.peer_hello import Hello
 
 _REQUEST_IDS_PER_BOOT = 1 << 40
@@ -68,6 +71,7 @@ class Node:
         gateway: the connections of clients.
         members: changes the members of the cluster.
         level: raises the level of the cluster.
+        comparer: compares its replica with the others.
         overview: describes the node.
         meter: measures commands and writes to the log.
         raft: what this server knows of the cluster; read-only.
@@ -112,6 +116,7 @@ class Node:
             snapshots=settings.snapshots.of_node(node),
             raft_state_bytes=raft_state_bytes,
             timer=timer,
+            new_hash=KeyspaceHash,
         )
         self.raft = self.replica.raft
         self.members = Members(self.replica, {**identity.peer_data_ids, node: info.data_id})
@@ -121,8 +126,13 @@ class Node:
         self._compared = self.raft.configuration
         self._compare_clocks(now)  # a single node meets no other
         election_timeout_us = self._raft_settings.election_timeout_us
+        self.comparer = Comparer(self.replica, identity, now)
         self.overview = Overview(
-            self.replica, self.level, info, election_timeout_us=election_timeout_us
+            self.replica,
+            self.level,
+            info,
+            comparer=self.comparer,
+            election_timeout_us=election_timeout_us,
         )
         self.overview.read_origin = lambda: identity.origin
         self.meter = Meter()
@@ -198,6 +208,7 @@ class Node:
         self.level.dates.read(hello.sender, hello.date_ms, now)
         self.level.dates.read(self.raft.me, date_ms, now)
         self.meter.set_date(date_ms, now)
+        self.comparer.announced(hello.sender, takes_reports=COMPARISON in hello.features)
         self._default_limit.announced(hello.sender, hello.memory_bytes)
         self._compare_clocks(now)
 
@@ -280,6 +291,7 @@ class Node:
         replica.jobs.begin_turn(now)
         gateway.begin_turn()
         self.members.complete(now)
+        replica_reports = self._compare_replicas(now) if now >= self.comparer.due_at else None
         level_may_change = not self.level.is_latest
         if level_may_change:
             self.level.begin_turn(now)
@@ -313,7 +325,17 @@ class Node:
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
         quarantine, self._unsaved_quarantine = self._unsaved_quarantine, None
-        return NodeReady(replica.take_ready(now), clients, quarantine)
+        ready = replica.take_ready(now)
+        if replica_reports:
+            ready.messages.extend(replica_reports)
+        return NodeReady(ready, clients, quarantine)
+
+    def _compare_replicas(self, now: int) -> list[Envelope]:
+        """Quarantines this node if it differs from a majority; returns its reports."""
+        self.comparer.advance(now)
+        if self.comparer.verdict is not None:
+            self.quarantine(str(self.comparer.verdict), now)
+        return self.comparer.take_messages(now, is_quarantined=self.overview.quarantine is not None)
 
     def _check_serving(self, now: int) -> bool:
         """Begins or ends the shedding of clients; returns whether the replica got a new read."""

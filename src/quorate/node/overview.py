@@ -9,6 +9,7 @@ from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures, Query
 from quorate.kv.replies import Reply
+from quorate.node.comparison.comparer import Comparer
 from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
@@ -56,11 +57,13 @@ class Overview:
         replica: of this node.
         level: of the cluster.
         info: what does not change while the node runs.
+        comparer: of this node.
         election_timeout_us: of this node.
 
     Attributes:
         info: see above.
         stamps: for the operator's orders.
+        comparer: see above.
         describe_archive: set by the runtime of a node that has one.
         refusals: set by the node.
         disk: set by the node.
@@ -79,11 +82,13 @@ class Overview:
         level: ClusterLevel,
         info: NodeInfo,
         *,
+        comparer: Comparer,
         election_timeout_us: int,
     ) -> None:
         self._level = level
         self.info = info
         self.stamps = OrderStamps(replica.raft, info)
+        self.comparer = comparer
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.refusals = Refusals()
         self.disk = DiskMeter()
@@ -236,6 +241,7 @@ class Overview:
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),
             obstacle=self.obstacle,
+            comparison=self.comparer.status(info.read_monotonic_us()),
             quarantine=self.quarantine,
             level=self._level.present,
             latest_level=self._level.offered,

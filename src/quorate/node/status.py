@@ -6,6 +6,7 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.codec.origin import Predecessor
+from quorate.node.comparison.status import ComparisonStatus
 from quorate.node.refusals import RefusalStatus
 from quorate.storage.quarantine import Quarantine
 
@@ -228,6 +229,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
         obstacle: why it sends its clients to other nodes; empty if it does not.
+        comparison: of its replica with the others; None from an earlier release.
         quarantine: why it does not serve its data until it is healed; None if it may.
         cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
             is, and in a cluster of an earlier release before level 7.
@@ -291,6 +293,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     is_replaying: bool = False
     clock_ms: int = 0
     obstacle: str = ""
+    comparison: ComparisonStatus | None = None
     quarantine: Quarantine | None = None
     cluster_identity: str = ""
     predecessors: tuple[Predecessor, ...] = ()

@@ -52,7 +52,7 @@ class Raft(ServerState):
         Args:
             data: of the entry.
             now: the present time.
-            kind: of the entry: `DATA` or `LEVEL`.
+            kind: of the entry: any but `CONFIGURATION`.
 
         Returns:
             The entry; None if this server does not lead or is handing leadership over. It is

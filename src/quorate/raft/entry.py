@@ -29,6 +29,8 @@ class EntryKind(enum.IntEnum):
 
     Commit 1ef8e93 refuses a message with such an entry, so it never stores one.
     """
+    COMPARISON = 7
+    """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
 
 
 ENTRY_HEADER_BYTES = 35

@@ -207,6 +207,17 @@ class ForwardAnswer(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=Fal
     data: bytes | None
 
 
+class ReplicaReport(msgspec.Struct, frozen=True, array_like=True, tag=17, gc=False):
+    """Checksums of the sender's state machine. It bypasses Raft, and has no answer.
+
+    Only servers with the feature `comparison` get it. `id` and `term` are 0.
+    """
+
+    id: Number
+    term: Number
+    data: bytes
+
+
 PeerMessage = (
     PreVote
     | PreVoteAnswer
@@ -222,4 +233,5 @@ PeerMessage = (
     | ReadIndexAnswer
     | Forward
     | ForwardAnswer
+    | ReplicaReport
 )

@@ -19,10 +19,13 @@ from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind
-from quorate.raft.messages import PeerMessage
+from quorate.raft.messages import PeerMessage, ReplicaReport
 from quorate.raft.ready import ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.comparison.checksums import Window, checksum_of
+from quorate.replica.comparison.digester import ContentsHash, Digester
+from quorate.replica.comparison.rounds import REPEAT
 from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
@@ -67,11 +70,14 @@ class Replica(Generic[QueryT, ResultT]):
         snapshots: when and how fast snapshots are taken.
         raft_state_bytes: how much Raft state the disk holds.
         timer: decides where slices end. Without one, all work is done at once.
+        new_hash: for the digests of the state machine; see `Digester`.
 
     Attributes:
         raft: what this server knows of the cluster; read-only.
         jobs: runs long reads, and tells whether the state is busy.
         taker: takes the snapshots; read-only.
+        checksums: of the entries that this server has applied lately; read-only.
+        digester: computes digests of the state.
         raft_state_bytes: how much Raft state the disk holds; read-only.
         moved_at: when a part of a large message last came from another server, or arrived there.
     """
@@ -85,10 +91,14 @@ class Replica(Generic[QueryT, ResultT]):
         snapshots: SnapshotSettings | None = None,
         raft_state_bytes: int = 0,
         timer: SliceTimer | None = None,
+        new_hash: Callable[[], ContentsHash] | None = None,
     ) -> None:
         self.raft: ServerState = raft
         self.taker = SnapshotTaker(snapshots or SnapshotSettings())
         self.jobs = Jobs(timer, self.taker)
+        self.checksums = Window()
+        self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
+        self._peer_reports: dict[NodeId, bytes] = {}
         self.raft_state_bytes = raft_state_bytes
         self.moved_at: int | None = None
         self._raft = raft
@@ -247,6 +257,9 @@ class Replica(Generic[QueryT, ResultT]):
             results = state.apply(entry, self._reads_before_writes)
             self._submissions.applied(entry, results)
             self.taker.applied(entry, state.entry_steps)
+            self.checksums.add(entry.index, checksum_of(entry, results, state.entry_reply_bytes))
+            if entry.kind is EntryKind.COMPARISON:
+                self.digester.begin(entry, state.snapshot)
             if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
                 return
 
@@ -258,10 +271,18 @@ class Replica(Generic[QueryT, ResultT]):
         Returns:
             Whether a turn has to follow. Most messages to a leader require none.
         """
+        if type(message) is ReplicaReport:
+            self._peer_reports[sender] = message.data
+            return False
         raft = self._raft
         term, leader = raft.current_term, raft.leader
         raft.receive(sender, message, now)
         return raft.has_ready or raft.current_term != term or raft.leader != leader
+
+    def take_peer_reports(self) -> dict[NodeId, bytes]:
+        """Returns the data of each server's latest `ReplicaReport` since the last call."""
+        reports, self._peer_reports = self._peer_reports, {}
+        return reports
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Reports that a connection with another server was made or lost."""
@@ -296,6 +317,10 @@ class Replica(Generic[QueryT, ResultT]):
     def set_level(self, change: LevelChange, now: int) -> None:
         """Sets the rules by which entries are applied, if this server leads."""
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
+
+    def begin_round(self, now: int, *, is_repeat: bool) -> None:
+        """Has all servers compute a digest of their contents, if this server leads."""
+        self._raft.propose(REPEAT if is_repeat else b"", now, kind=EntryKind.COMPARISON)
 
     def successor(self, now: int) -> NodeId | None:
         """Returns the server that could lead best after this one; None if there is none."""
@@ -364,6 +389,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     def _begin_restoring(self, snapshot: SnapshotMetadata, now: int) -> None:
         self.taker.abandon()
+        self.digester.abandon()
         self._in_use.begin_restoring(now)
         self._restore_from = snapshot
 
@@ -408,11 +434,11 @@ class Replica(Generic[QueryT, ResultT]):
         return earliest(due, self.snapshot_deadline())
 
     def snapshot_deadline(self) -> int | None:
-        """Returns when snapshots or old states need the next turn."""
+        """Returns when snapshots, a digest or old states need the next turn."""
         due = self._in_use.deadline()
         if due is not None or self.is_restoring:
             return due
-        return self.taker.deadline()
+        return self.digester.due_at if self.digester.is_walking else self.taker.deadline()
 
     @property
     def has_ready(self) -> bool:
@@ -455,7 +481,10 @@ class Replica(Generic[QueryT, ResultT]):
         if self.is_restoring:
             return None
         is_damaged = self._raft.snapshot_is_damaged
-        if not is_damaged and not self.taker.may_be_due(self.raft_state_bytes):
+        may_be_due = is_damaged or self.taker.may_be_due(self.raft_state_bytes)
+        if self.digester.is_walking:
+            self.digester.advance(now, hurries=may_be_due)
+        if not may_be_due or self.digester.is_walking:
             return None
         applied = self.state.last_applied
         is_news = applied > self._raft.snapshot.index and self._raft.knows_members_at(applied)

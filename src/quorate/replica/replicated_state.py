@@ -227,6 +227,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         """How much work the last entry has done, if the machine counts it."""
         return 0 if self._leveled is None else self._leveled.entry_steps
 
+    @property
+    def entry_reply_bytes(self) -> int:
+        """The length of the replies that the last entry has made."""
+        return self._sessions.entry_reply_bytes
+
     def earlier_result(self, operation: Operation) -> OperationResult | None:
         """Returns the result of a client's writes if they were all executed by earlier entries."""
         if self.is_entry_open or not isinstance(operation, Submission):

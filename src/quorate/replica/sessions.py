@@ -83,10 +83,12 @@ class SessionTable:
 
     Attributes:
         interceptor: executes each write in place of the machine; only outside of a node.
+        entry_reply_bytes: the length of the replies that the last entry has made; read-only.
     """
 
     def __init__(self, limits: SessionLimits) -> None:
         self.interceptor: Interceptor | None = None
+        self.entry_reply_bytes = 0
         self._limits = limits
         self._entry = _EntryCursor()
         # In the order of last activity: the session that was idle longest comes first.
@@ -120,6 +122,7 @@ class SessionTable:
     def begin_entry(self, index: int) -> None:
         """Notes the entry that the next submissions come from, for the places of their commands."""
         self._entry.index, self._entry.end = index, 0
+        self.entry_reply_bytes = 0
 
     def expire(self, time_ms: int) -> None:
         """Ends sessions that were idle too long. Call it before the operations of each entry."""
@@ -217,6 +220,7 @@ class SessionTable:
         self._touch(session, time_ms)
         before_bytes, before_replies = session.reply_bytes, len(session.stored)
         session.acknowledge(submission.acked)
+        kept_bytes = session.reply_bytes
         outcomes = _execute(
             session,
             submission.commands,
@@ -229,6 +233,7 @@ class SessionTable:
             entry=self._entry,
             interceptor=self.interceptor,
         )
+        self.entry_reply_bytes += session.reply_bytes - kept_bytes
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
             self._replies += len(session.stored) - before_replies

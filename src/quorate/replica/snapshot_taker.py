@@ -40,6 +40,7 @@ class SnapshotTaker:
         self._held_up_us = 0
         self.has_priority_until = 0
         self._walk: SnapshotWalk | None = None
+        self._gives_way = False
         self._part_is_out = False
         self._not_before = 0
         self._replaced_until = 0
@@ -58,7 +59,7 @@ class SnapshotTaker:
 
     def held_up(self, duration_us: int, now: int) -> None:
         """Takes in that a long command has ended. No part could be taken while it ran."""
-        if self._walk is not None:
+        if self._walk is not None or self._gives_way:
             self._held_up_us += duration_us
             if self._held_up_us > MAX_HELD_UP_US:
                 self.has_priority_until = now + duration_us // 4
@@ -134,6 +135,19 @@ class SnapshotTaker:
         self._walk = None
         self._applied_bytes = self._applied_steps = self.has_priority_until = 0
         self.has_failed = False
+
+    def give_way(self) -> None:
+        """Leaves the state to another walk until `go_on`; that gets a snapshot's share of the time.
+
+        A snapshot that is under way is dropped, and begins again afterwards.
+        """
+        self._gives_way, self._held_up_us = True, 0
+        if self._walk is not None and not self._walk.is_whole:
+            self._walk, self._is_wanted = None, True
+
+    def go_on(self) -> None:
+        """Takes in that the other walk has ended."""
+        self._gives_way, self.has_priority_until = False, 0
 
     # ------------------------------------------------------------------ how fast
 

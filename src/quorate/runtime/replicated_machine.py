@@ -39,7 +39,7 @@ from quorate.runtime.snapshot_worker import SnapshotWorker
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
-from quorate.wire.announcement import FEATURES
+from quorate.wire.announcement import COMPARISON, FEATURES
 from quorate.wire.peer_hello import Hello
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 from quorate.wire.resp_reply import RespVersion, encode_reply
@@ -219,7 +219,8 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             peer_address=address,
             life=secrets.token_hex(8),
             levels=self._settings.levels,
-            features=FEATURES,
+            # A program's machine has no quarantine that an operator could end.
+            features=tuple(each for each in FEATURES if each != COMPARISON),
             first_term=node.raft.current_term,
             first_index=node.raft.last_index,
         )

@@ -72,5 +72,8 @@ PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
 
-FEATURES = (PIECES,)
+COMPARISON = "comparison"
+"""Receives `ReplicaReport`, and compares its replica by it (`node.comparison`)."""
+
+FEATURES = (PIECES, COMPARISON)
 """The features of this release."""

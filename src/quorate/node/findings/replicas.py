@@ -1,5 +1,56 @@
 """Findings about replicas that differ."""
 
-from quorate.node.findings.definition import Family
+from collections.abc import Iterator
+
+from quorate.node.durations import format_duration
+from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.status import NodeStatus
 
 REPLICAS = Family()
+
+_FIND_CAUSE = "find out what sets the node apart, such as its memory, processor or libraries"
+
+
+@REPLICAS.finding(
+    "replica-quarantined",
+    "critical",
+    cause="the node's replies or contents differ from those of a majority, so it serves no data",
+    action=f"{_FIND_CAUSE}, then run `quorate member heal ID`",
+    prevents_serving=True,
+    prevents_failover=True,
+)
+def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.quarantine is not None:
+        yield Occurrence(
+            f"it serves no data, because {status.quarantine.cause}",
+            action=f"{_FIND_CAUSE}, then run `quorate member heal {status.id}`",
+        )
+
+
+@REPLICAS.finding(
+    "replicas-differ",
+    "critical",
+    cause="nodes differ and no majority agrees, so clients may get different answers from them",
+    action="start the voters that are down; if none is, choose the wrong node by its data and run "
+    "`quorate member heal ID`",
+    delay_s=3,  # the report that decides is usually on its way
+)
+def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
+    comparison = status.comparison
+    if comparison is not None and comparison.undecided is not None and status.quarantine is None:
+        yield Occurrence(f"{comparison.undecided}, and no majority tells which side is right")
+
+
+@REPLICAS.finding(
+    "replica-not-compared",
+    "warning",
+    cause="the node's contents were not compared for much longer than `compare-period-s`",
+    action="run `quorate compare`, which names the nodes that do not take part",
+)
+def _replica_not_compared(status: NodeStatus) -> Iterator[Occurrence]:
+    comparison = status.comparison
+    if comparison is not None and comparison.overdue_ms:
+        yield Occurrence(
+            f"its contents were not compared for {format_duration(comparison.overdue_ms)}, though "
+            f"compare-period-s is {comparison.period_s}"
+        )

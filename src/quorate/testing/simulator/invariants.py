@@ -56,6 +56,12 @@ class _Seen(NamedTuple):
     last_term: int
 
 
+def _check_no_difference(name: NodeId, node: Node) -> None:
+    """The nodes compare their replicas too. Whether its alarm is true or false, it is a fault."""
+    if difference := node.comparer.verdict or node.comparer.undecided:
+        raise InvariantError(f"node {name} reports that {difference}")
+
+
 class Invariants:
     """Checks all servers of a cluster, across their restarts.
 
@@ -104,6 +110,7 @@ class Invariants:
             have_acted = True
             if server.node is not None:
                 self._check(server)
+                _check_no_difference(server.id, server.node)
                 for state in server.take_snapshot_states():
                     self.check_state(server.id, state)
             self._check_snapshot(server)

@@ -363,7 +363,7 @@ def _describe_fields(message: PeerMessage) -> str:
             return f"{len(data)} bytes of proposals"
         case ForwardAnswer(data=data):
             return "does not lead" if data is None else f"{len(data)} bytes of answers"
-        case _:  # ReadIndex, TimeoutNow
+        case _:  # ReadIndex, ReplicaReport, TimeoutNow
             return ""
 
 

@@ -4,6 +4,7 @@ A process runs one production node (`driver`). It can be killed, lose power in t
 operation, be paused, and start again on what the disk then holds.
 """
 
+import contextlib
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -11,6 +12,7 @@ from functools import partial
 
 import msgspec
 
+from quorate.kv.errors import CommandError
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.node import Node
 from quorate.node.service import TABLE
@@ -205,6 +207,8 @@ class SimulatedServer:
         if self._handshakes:
             self._start_links(self._driver)
         else:
+            for other in self._others:
+                self.node.comparer.announced(other, takes_reports=True)
             self._tell_peers(up=True)
         self._driver.schedule_turn()
 
@@ -427,6 +431,16 @@ class SimulatedServer:
 
     def ask_for_snapshot(self) -> None:
         self._feed(lambda node: node.replica.request_snapshot())
+
+    def ask_for_comparison(self) -> None:
+        """Begins a round, if this server leads and can."""
+
+        def begin(node: Node) -> None:
+            with contextlib.suppress(CommandError):
+                node.comparer.begin_round(self.clock.now)
+                self.happened["comparisons begun"] += 1
+
+        self._feed(begin)
 
     def stream_opened(self, stream: Stream) -> bool:
         if self._driver is None:

@@ -191,6 +191,7 @@ class World:
             if name not in self._options.without:
                 client.start()
         self._request_snapshots(every_us=self._rng.choice((0, 0, 500_000, 3 * SECOND_US)))
+        self._request_comparisons(random.Random(f"comparisons of {self._options.seed}"))
         self._faults.start(until=self._duration_us)
         self._scheduler.run_until(self._duration_us, self._after_event)
         self._faults.heal()
@@ -437,6 +438,15 @@ class World:
 
         rng, servers = self._fork(), self._running
         wait(rng.randrange(len(servers)))
+
+    def _request_comparisons(self, rng: random.Random) -> None:
+        """Asks the leader for a round of comparison, at random intervals."""
+        if self._scheduler.now < self._duration_us:
+            for server in self._running:
+                if server.node is not None and server.node.raft.is_leader:
+                    server.ask_for_comparison()
+            again = partial(self._request_comparisons, rng)
+            self._scheduler.after(rng.randrange(1, 2 * SECOND_US), again)
 
     def _after_event(self) -> None:
         if self._recorder is not None:

@@ -1,0 +1,77 @@
+"""A checksum of each recent entry together with its results.
+
+Each covers one index. So a restart or a snapshot leaves no range that was applied in part, a single
+write is compared without further ones, and a difference names its entry.
+
+Nodes of different releases compare these numbers: another definition needs another feature
+(`wire.announcement`). CRC-32 is used because zlib computes it in C on every platform.
+"""
+
+from typing import Final
+from zlib import crc32
+
+from quorate.codec.batch import OperationResult, SubmissionOutcomes, encode_results
+from quorate.raft.entry import Entry
+
+CHECKSUM_BYTES: Final = 4
+KEPT_CHECKSUMS: Final = 65_536
+"""A window keeps at least this many, and at most twice as many."""
+_KEPT_BYTES: Final = KEPT_CHECKSUMS * CHECKSUM_BYTES
+_MAX_COPIED_BYTES: Final = 256 * 1024
+
+
+def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes: int) -> bytes:
+    """Returns the checksum of an entry whose commands have made replies of this total length."""
+    checksum = crc32(entry.data, (entry.term + entry.time_ms) & 0xFFFF_FFFF)
+    if reply_bytes <= _MAX_COPIED_BYTES:
+        checksum = crc32(encode_results(results), checksum)
+    else:
+        for result in results:
+            checksum = _extend_without_copy(checksum, result)
+    return checksum.to_bytes(CHECKSUM_BYTES, "big")
+
+
+def _extend_without_copy(checksum: int, result: OperationResult) -> int:
+    if not isinstance(result, SubmissionOutcomes):
+        return crc32(encode_results((result,)), checksum)
+    for outcome in result.outcomes:
+        checksum = crc32(outcome if isinstance(outcome, bytes) else bytes([outcome]), checksum)
+    return checksum
+
+
+class Window:
+    """The checksums of consecutive entries.
+
+    Attributes:
+        first_index: of the first one; read-only.
+        next_index: the index after the last one; read-only.
+    """
+
+    def __init__(self) -> None:
+        self.first_index = 0
+        self.next_index = 0
+        self._checksums = bytearray()
+
+    def add(self, first_index: int, checksums: bytes) -> None:
+        """Appends those that are new. After a gap, the earlier ones are dropped."""
+        if first_index > self.next_index:
+            self._checksums.clear()
+            self.first_index = self.next_index = first_index
+        elif first_index < self.next_index:
+            checksums = checksums[(self.next_index - first_index) * CHECKSUM_BYTES :]
+        self._checksums += checksums
+        self.next_index += len(checksums) // CHECKSUM_BYTES
+        if len(self._checksums) > 2 * _KEPT_BYTES:
+            del self._checksums[:-_KEPT_BYTES]
+            self.first_index = self.next_index - KEPT_CHECKSUMS
+
+    def between(self, start: int, stop: int) -> bytes:
+        """Returns those from one index to before another; none if the first is missing."""
+        if not self.first_index <= start < stop:
+            return b""
+        offset = (start - self.first_index) * CHECKSUM_BYTES
+        return bytes(self._checksums[offset : offset + (stop - start) * CHECKSUM_BYTES])
+
+    def at(self, index: int) -> bytes:
+        """Returns the checksum of an entry; empty if it is missing."""
+        return self.between(index, index + 1)

@@ -1,0 +1,138 @@
+"""Computes the digest of a round in small steps, while entries are applied.
+
+It reads the sections of a snapshot, and stores none. So it covers all that a snapshot holds, and
+needs no more memory than a snapshot. A state has one walk at a time: a snapshot that becomes due
+waits for the digest, and a node that is taking one leaves the round out. If the round is then
+repeated, the digest comes first and the snapshot begins again afterwards.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+import msgspec
+
+from quorate.raft.entry import Entry
+from quorate.replica.comparison.rounds import REPEAT, Round, RoundState
+from quorate.replica.replicated_state import decode_section
+from quorate.replica.snapshot_taker import SnapshotTaker
+
+PAUSE_US = 4_000
+"""Between two steps, each of which takes about a millisecond."""
+_HURRIED_STEPS = 4
+"""While a snapshot waits, each turn makes this many steps, without a pause."""
+
+
+class ContentsHash(Protocol):
+    """Hashes the sections of a machine's snapshot, whatever their order and boundaries."""
+
+    def add(self, section: bytes) -> Iterator[None]:
+        """Takes in the next section, a part with each step."""
+        ...
+
+    def digest(self) -> bytes:
+        """Returns the result."""
+        ...
+
+
+def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterator[bytes]:
+    """Yields empty bytes between the steps, and the digest of a snapshot's sections at the end."""
+    others = hashlib.sha256()
+    for encoded in sections:
+        if not encoded:
+            yield b""
+            continue
+        section = decode_section(encoded)
+        del encoded
+        if section.number == 1:
+            others.update(msgspec.msgpack.encode(section.head))
+        for part in section.sessions:  # equal tables are cut into equal sections
+            others.update(part)
+        for part in section.machine:
+            for _ in machine.add(part):
+                yield b""
+        if not section.is_last:
+            yield b""
+    others.update(machine.digest())
+    yield others.digest()
+
+
+class Digester:
+    """Takes part in rounds.
+
+    Args:
+        taker: takes the snapshots of the same state.
+        new_hash: fits the state machine; without it, rounds are missed.
+        log_end: index and term of the last entry that the log had at the start.
+
+    Attributes:
+        round: the latest one; read-only.
+        is_walking: whether its digest is being computed; read-only.
+        due_at: when to call `advance` next, while that is so; read-only.
+        duration_us: how long the latest digest has taken, or has taken so far; read-only.
+    """
+
+    def __init__(
+        self,
+        taker: SnapshotTaker,
+        new_hash: Callable[[], ContentsHash] | None,
+        log_end: tuple[int, int],
+    ) -> None:
+        self.round: Round | None = None
+        self.is_walking = False
+        self.due_at = 0
+        self.duration_us = 0
+        self._taker = taker
+        self._new_hash = new_hash
+        self._log_end = log_end
+        self._steps: Iterator[bytes] = iter(())
+        self._began_at: int | None = None
+        self._awaited_snapshot = 0
+
+    def begin(self, entry: Entry, snapshot: Callable[[], Iterator[bytes]]) -> None:
+        """Begins the round of the entry that was just applied, in place of an earlier round."""
+        self.abandon()
+        is_repeat = entry.data == REPEAT
+        is_replayed = entry.index <= self._log_end[0] and entry.term <= self._log_end[1]
+        taking = self._taker.snapshot_under_way
+        if is_replayed or self._new_hash is None:
+            state = RoundState.MISSED
+        elif taking is not None and not is_repeat:
+            state, self._awaited_snapshot = RoundState.SNAPSHOTTING, taking.index
+        else:
+            state, self._began_at, self.due_at = RoundState.COMPUTING, None, 0
+            self._taker.give_way()
+            self._steps = digest_in_steps(snapshot(), self._new_hash())
+            self.is_walking = True
+        self.round = Round(entry.index, entry.time_ms, is_repeat, state)
+
+    def advance(self, now: int, *, hurries: bool) -> None:
+        """Makes the next steps, if it is time for them. The state must not be busy."""
+        if now < self.due_at and not hurries:
+            return
+        if self._began_at is None:
+            self._began_at = now
+        self.duration_us = now - self._began_at
+        self.due_at = now if hurries else now + PAUSE_US
+        for _ in range(_HURRIED_STEPS if hurries else 1):
+            if digest := next(self._steps):
+                self._end(RoundState.DONE, digest)
+                return
+
+    def abandon(self) -> None:
+        """Drops the digest that is being computed."""
+        if self.is_walking:
+            self._end(RoundState.MISSED)
+
+    def check_snapshot(self) -> None:
+        """Notes whether the snapshot has ended for which the round is left out."""
+        if self.round is not None and self.round.state is RoundState.SNAPSHOTTING:
+            taking = self._taker.snapshot_under_way
+            if taking is None or taking.index != self._awaited_snapshot:
+                self.round = msgspec.structs.replace(self.round, state=RoundState.LEFT_OUT)
+
+    def _end(self, state: RoundState, digest: bytes = b"") -> None:
+        assert self.round is not None
+        self.round = msgspec.structs.replace(self.round, state=state, digest=digest)
+        self._steps, self.is_walking = iter(()), False
+        self._taker.go_on()
