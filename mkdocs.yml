@@ -37,6 +37,7 @@ nav:
       - TLS: tls.md
       - Users and permissions: users.md
       - Members and failures: membership.md
+      - Replicas that differ: replicas.md
       - Upgrades: upgrade.md
       - Backup and restore: backup.md
       - Disaster recovery: disaster.md

@@ -127,7 +127,7 @@ def test_every_command_is_tested():
     elsewhere = {"DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK", "QUORATE.BACKUP"}
     elsewhere |= {"QUORATE.BATCH", "QUORATE.CLUSTER", "QUORATE.OPEN", "QUORATE.WATCH"}
-    elsewhere |= {"QUORATE.ACKNOWLEDGE", "QUORATE.BUSY"}
+    elsewhere |= {"QUORATE.ACKNOWLEDGE", "QUORATE.BUSY", "QUORATE.COMPARE"}
     elsewhere |= {
         "QUORATE.EXEC",
         "QUORATE.READ",

@@ -160,6 +160,16 @@ def test_the_status_of_each_node(cluster):
             "is_replaying": False,
             "clock_ms": 0,
             "obstacle": "",
+            "comparison": {
+                "replies_index": 0,  # these nodes announce no feature
+                "period_s": 3600,
+                "proposed_index": 0,
+                "round_index": 0,
+                "round_state": "",
+                "digest": "",
+                "overdue_ms": 0,
+                "undecided": None,
+            },
             "quarantine": None,
             "findings": [],
         }
