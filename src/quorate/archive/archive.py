@@ -166,7 +166,7 @@ class Archive:
             head = decode_section(next(sections, b"")).head
             for _ in sections:
                 pass
-        offset_ms = head.date_offset_ms
+        offset_ms = head.calendar.offset_ms
         if head.level == 1:
             offset_ms = nearest_offset_ms(clock_offsets, head.last_applied_term)
         snapshot = ArchivedSnapshot(head.last_applied, head.time_ms + offset_ms, writer, file.size)

@@ -152,6 +152,7 @@ class LeaderClient:
         *,
         command: bytes = b"QUORATE.MEMBER",
         member: MemberStatus | None = None,
+        check_with: str = "quorate member list",
     ) -> NodeStatus:
         """Repeats an order until it has taken effect.
 
@@ -162,6 +163,7 @@ class LeaderClient:
             command: the name of the command.
             member: the member that the order is about. It is not given for a later member with
                 that number.
+            check_with: what shows the effect, for an operator whose order was not confirmed.
 
         Returns:
             The first status that shows the effect.
@@ -172,7 +174,7 @@ class LeaderClient:
         is_accepted = self._is_unanswered = False
         complaint = (
             f"the change `{' '.join(map(str, words))}` was not confirmed within "
-            f"{self._timeout_s:g} s, but may still take effect: check with `quorate member list`"
+            f"{self._timeout_s:g} s, but may still take effect: check with `{check_with}`"
         )
         while True:
             status = await self.status(complaint=complaint if is_accepted else "")

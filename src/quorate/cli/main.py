@@ -29,6 +29,7 @@ _COMMANDS = {
     "acknowledge": "quorate.cli.acknowledge",
     "member": "quorate.cli.member",
     "upgrade": "quorate.cli.upgrade",
+    "date": "quorate.cli.date",
     "cert": "quorate.cli.cert",
     "compare": "quorate.cli.compare",
     "snapshot": "quorate.cli.snapshot",

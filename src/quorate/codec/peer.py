@@ -15,6 +15,7 @@ from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage, R
 MAX_TIME_MS = 2**62
 """The latest cluster time that is accepted. Later times could overflow when something is added."""
 
+_DATED = (EntryKind.NO_OP, EntryKind.DATE)
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMessage)
 
@@ -67,7 +68,7 @@ def _check_entries(request: AppendEntries) -> None:
                 f"AppendEntries after index {request.prev_log_index} holds an entry of index "
                 f"{entry.index} and term {entry.term} in place {index}"
             )
-        if entry.kind is EntryKind.NO_OP and decode_date(entry.data) > MAX_TIME_MS:
+        if entry.kind in _DATED and decode_date(entry.data) > MAX_TIME_MS:
             raise DecodeError(f"AppendEntries holds an entry {index} with an impossible date")
         if not time_ms <= entry.time_ms <= MAX_TIME_MS:
             raise DecodeError(

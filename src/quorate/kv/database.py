@@ -67,21 +67,41 @@ def _first(deadlines: "SortedList[bytes]") -> int:
     return int.from_bytes(deadlines[0][:_TIME_BYTES]) if deadlines else NEVER
 
 
+def shifted(time_ms: int, shift_ms: int) -> int:
+    """Returns a time as a date for clients, who take no integer of more than 64 bits."""
+    return min(time_ms + shift_ms, NEVER - 1)
+
+
 class Clock:
     """The time by which keys expire, in milliseconds.
+
+    All deadlines are kept in this time, which never goes back. A date from a client or for a client
+    differs from it by `shift_ms`, once an operator has corrected the cluster's date.
 
     Attributes:
         index: of the entry being applied; 0 at level 1.
         now_ms: that of the entry being applied.
         next_ms: no key expires before it; `NEVER` if none does.
+        shift_ms: the date that clients see, minus this time.
+        shifted_index: of the entry that has set `shift_ms`; 0 if none has.
     """
 
-    __slots__ = ("index", "next_ms", "now_ms")
+    __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
 
     def __init__(self) -> None:
         self.index = 0
         self.now_ms = 0
         self.next_ms = NEVER
+        self.shift_ms = 0
+        self.shifted_index = 0
+
+    def time_of(self, date_ms: int) -> int:
+        """Returns the time of a client's date; at least 1, because 0 stands for no deadline."""
+        return max(1, date_ms - self.shift_ms)
+
+    def date_of(self, time_ms: int) -> int:
+        """Returns a time as a date for clients."""
+        return shifted(time_ms, self.shift_ms)
 
 
 class Database:
@@ -410,13 +430,24 @@ class Database:
     def has_changed(self, key: bytes, *, since: int) -> bool:
         """Whether a key, or one that shares its place in `changes`, has changed after an entry.
 
-        That a key has expired is no change. That a field has is one, until it is freed.
+        That a key has expired is no change. That a field has is one, until it is freed. A
+        correction of the date changes the keys that have deadlines.
         """
+        if since < self._clock.shifted_index and self._has_deadlines(key):
+            return True
         value = self.get(key) if self._field_deadlines else None
         if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
             return True
         changes = self.changes
         return max(changes.of_all, changes.of_some.get(crc32(key) >> _CHANGE_SHIFT, 0)) > since
+
+    def _has_deadlines(self, key: bytes) -> bool:
+        stored = self._values.get(key)
+        if stored is None or not self._exists(stored):
+            return False
+        return type(stored) is Expiring or (
+            isinstance(stored, Hash) and stored.deadlines is not None
+        )
 
     def _exists(self, stored: Stored) -> bool:
         now_ms = self._clock.now_ms

@@ -28,6 +28,11 @@ def _left_ms(call: Call, key: bytes) -> int:
     return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - call.time_ms)
 
 
+def _date(call: Call, key: bytes) -> int:
+    deadline_ms = _deadline(call, key)
+    return deadline_ms if deadline_ms < 0 else call.keyspace.clock.date_of(deadline_ms)
+
+
 def _pay_for_change(call: Call, value: Value) -> None:
     call.spend_from_level_7(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0))
 
@@ -63,7 +68,7 @@ def pttl(call: Call, key: bytes) -> Reply:
     level=2,
 )
 def expiretime(call: Call, key: bytes) -> Reply:
-    return _seconds(_deadline(call, key))
+    return _seconds(_date(call, key))
 
 
 @EXPIRY.command(
@@ -73,7 +78,7 @@ def expiretime(call: Call, key: bytes) -> Reply:
     level=2,
 )
 def pexpiretime(call: Call, key: bytes) -> Reply:
-    return _deadline(call, key)
+    return _date(call, key)
 
 
 @EXPIRY.command(
@@ -106,7 +111,7 @@ def pexpire(call: Call, key: bytes, milliseconds: int) -> Reply:
     unknown_option=_UNKNOWN_OPTION,
 )
 def expireat(call: Call, key: bytes, seconds: int) -> Reply:
-    return _expire(call, key, seconds * 1000, 0, "expireat")
+    return _expire(call, key, seconds * 1000, None, "expireat")
 
 
 @EXPIRY.command(
@@ -117,19 +122,19 @@ def expireat(call: Call, key: bytes, seconds: int) -> Reply:
     unknown_option=_UNKNOWN_OPTION,
 )
 def pexpireat(call: Call, key: bytes, milliseconds: int) -> Reply:
-    return _expire(call, key, milliseconds, 0, "pexpireat")
+    return _expire(call, key, milliseconds, None, "pexpireat")
 
 
-def _expire(call: Call, key: bytes, time_ms: int, start_ms: int, command: str) -> int:
-    """Lets a key expire this long after `start_ms`."""
+def _expire(call: Call, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
+    """Lets a key expire this long after `start_ms`; without that, at this date."""
     database, options = call.database, call.options
     if "NX" in options and len(options) > 1:
         raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
     if "GT" in options and "LT" in options:
         raise CommandError("GT and LT options at the same time are not compatible")
-    if not -MAX_INTEGER - 1 <= time_ms <= MAX_INTEGER - start_ms:
+    if not -MAX_INTEGER - 1 <= time_ms <= MAX_INTEGER - (start_ms or 0):
         raise CommandError(f"invalid expire time in '{command}' command")
-    deadline_ms = start_ms + time_ms
+    deadline_ms = call.keyspace.clock.time_of(time_ms) if start_ms is None else start_ms + time_ms
     value = database.get(key)
     if value is None:
         return 0

@@ -62,6 +62,11 @@ def _deadline(call: Call, fields: Hash, field: bytes) -> int:
     return deadline_ms if deadline_ms > call.keyspace.clock.now_ms else _NO_FIELD
 
 
+def _origin_ms(call: Call) -> int:
+    """Returns the time of `Clock` at which the dates of clients begin."""
+    return -call.keyspace.clock.shift_ms
+
+
 def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit_ms: int) -> Reply:
     """Returns how long after `start_ms` fields expire, rounded up."""
     fields, names = call.collection(key, Hash), _parse_fields(words)
@@ -92,12 +97,12 @@ def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
     "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
 )
 def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, 0, _SECOND_MS)
+    return _times(call, key, words, _origin_ms(call), _SECOND_MS)
 
 
 @_command(f"HPEXPIRETIME key {_FIELDS}", "readonly fast", "As `HEXPIRETIME`, in milliseconds.")
 def hpexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, 0, 1)
+    return _times(call, key, words, _origin_ms(call), 1)
 
 
 def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
@@ -124,7 +129,7 @@ def _expire(
     deadline_ms = start_ms + parse_integer(words[1]) * unit_ms
     if deadline_ms < start_ms:
         raise CommandError("invalid expire time, must be >= 0")
-    if deadline_ms > LATEST_FIELD_DEADLINE_MS:
+    if deadline_ms - _origin_ms(call) > LATEST_FIELD_DEADLINE_MS:
         raise CommandError(f"invalid expire time in '{command}' command")
     condition = words[2].upper()
     rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]
@@ -178,7 +183,7 @@ def hpexpire(call: Call, *words: bytes) -> Reply:
     "As `HEXPIRE`, at a date in seconds since 1970.",
 )
 def hexpireat(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hexpireat", words, 0, _SECOND_MS)
+    return _expire(call, "hexpireat", words, _origin_ms(call), _SECOND_MS)
 
 
 @_command(
@@ -187,7 +192,7 @@ def hexpireat(call: Call, *words: bytes) -> Reply:
     "As `HEXPIRE`, at a date in milliseconds since 1970.",
 )
 def hpexpireat(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hpexpireat", words, 0, 1)
+    return _expire(call, "hpexpireat", words, _origin_ms(call), 1)
 
 
 @_command(

@@ -298,7 +298,7 @@ class Call:
         keyspace: all databases.
         database: the one that the connection has chosen.
         options: of the call.
-        time_ms: the date, in milliseconds since 1970.
+        time_ms: the present time of `Clock`, which converts it to and from the dates of clients.
         index: of the entry being applied.
         position: of the command in the entry; negative for reads.
         max_reply_bytes: a reply must not be larger.

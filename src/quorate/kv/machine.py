@@ -104,6 +104,11 @@ class KeyValueMachine:
             self._date_ms = date_ms
             self._keyspace.enter(date_ms)
 
+    def shift_dates(self, shift_ms: int, *, index: int) -> None:
+        """See `LeveledMachine`."""
+        self._keyspace.clock.shift_ms = shift_ms
+        self._keyspace.clock.shifted_index = index
+
     def set_date(self, date_ms: int) -> None:
         """Takes in the present date for reads."""
         self._date_ms = date_ms

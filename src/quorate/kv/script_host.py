@@ -34,7 +34,8 @@ _SERVER = Family("server")
 
 @_SERVER.command("TIME", "fast", "")
 def time(call: Call) -> Reply:
-    return [b"%d" % (call.time_ms // 1000), b"%d" % (call.time_ms % 1000 * 1000)]
+    date_ms = call.keyspace.clock.date_of(call.time_ms)
+    return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
 _FORBIDDEN: Final = frozenset(

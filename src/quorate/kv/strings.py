@@ -167,7 +167,7 @@ def set_(call: Call, key: bytes, value: bytes) -> Reply:
         return _set(call, key, value)
     if len(value) > call.keyspace.max_value_bytes:
         raise call.keyspace.too_long()
-    deadline_ms = _deadline(options, call.time_ms, "set")
+    deadline_ms = _deadline(call, options, "set")
     compares = "IFEQ" in options
     if "GET" in options:
         previous = _string_to_answer(call, key)
@@ -186,24 +186,26 @@ def set_(call: Call, key: bytes, value: bytes) -> Reply:
     return None if previous is None else frozen(previous)
 
 
-def _deadline(options: Options, now_ms: int, command: str) -> int | None:
+def _deadline(call: Call, options: Options, command: str) -> int | None:
     """Returns when a key expires by the options of a command; None if they do not say.
 
     Raises:
         CommandError: the time is not positive, or too far away.
     """
-    for name, unit_ms, start_ms in (
-        ("EX", 1000, now_ms),
-        ("PX", 1, now_ms),
-        ("EXAT", 1000, 0),
-        ("PXAT", 1, 0),
+    for name, unit_ms, is_date in (
+        ("EX", 1000, False),
+        ("PX", 1, False),
+        ("EXAT", 1000, True),
+        ("PXAT", 1, True),
     ):
         if name in options:
+            start_ms = 0 if is_date else call.time_ms
             time = options[name]
             assert isinstance(time, int)
             if not 0 < time <= (MAX_INTEGER - start_ms) // unit_ms:
                 raise CommandError(f"invalid expire time in '{command}' command")
-            return start_ms + time * unit_ms
+            time_ms = time * unit_ms
+            return call.keyspace.clock.time_of(time_ms) if is_date else start_ms + time_ms
     return None
 
 
@@ -276,7 +278,7 @@ def setnx(call: Call, key: bytes, value: bytes) -> Reply:
     level=2,
 )
 def setex(call: Call, key: bytes, seconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline({"EX": seconds}, call.time_ms, "setex")
+    deadline_ms = _deadline(call, {"EX": seconds}, "setex")
     return _set(call, key, value, deadline_ms)
 
 
@@ -287,7 +289,7 @@ def setex(call: Call, key: bytes, seconds: int, value: bytes) -> Reply:
     level=2,
 )
 def psetex(call: Call, key: bytes, milliseconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline({"PX": milliseconds}, call.time_ms, "psetex")
+    deadline_ms = _deadline(call, {"PX": milliseconds}, "psetex")
     return _set(call, key, value, deadline_ms)
 
 
@@ -357,7 +359,7 @@ def getex(call: Call, key: bytes) -> Reply:
     value = _string_to_answer(call, key)
     if value is None:
         return None
-    deadline_ms = _deadline(options, call.time_ms, "getex")
+    deadline_ms = _deadline(call, options, "getex")
     if options:
         call.spend_from_level_7(DEADLINE_STEPS)
     reply = frozen(value)

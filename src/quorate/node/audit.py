@@ -12,6 +12,7 @@ _AUDITED = frozenset(
         "acl|setuser",
         "config|resetstat",
         "config|set",
+        "quorate.date",
         "quorate.level",
         "quorate.member",
     }

@@ -178,6 +178,11 @@ QUORATE.add(
     level=2,
 )
 QUORATE.add("QUORATE.COMPARE", "admin noscript @quorate", "Lets all nodes compare their contents.")
+QUORATE.add(
+    "QUORATE.DATE CORRECT milliseconds [STAMP stamp]",
+    "admin noscript @quorate",
+    "Sets the cluster's date to the clocks of a majority.",
+)
 QUORATE.add("QUORATE.LEADER", "loading stale", "The leader's client address, if known.")
 QUORATE.add(
     "QUORATE.LEVEL RAISE [STAMP stamp]",
@@ -237,7 +242,7 @@ INTERNAL_READS = {
 }
 """What executes these commands, and stands for them in permissions."""
 
-_PASSED_ON = {"quorate.compare", "quorate.level", "quorate.member", "quorate.status"}
+_PASSED_ON = {"quorate.compare", "quorate.date", "quorate.level", "quorate.member", "quorate.status"}
 _MAX_NUMBER = 2**63 - 1
 _ENDS_EARLY = "QUORATE.EXEC ends in the middle of a command"
 _PART_CALLS = 512

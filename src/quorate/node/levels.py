@@ -13,7 +13,7 @@ from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
-from quorate.node.dates import Dates
+from quorate.node.dates import CLOCKS_DIFFER, Dates
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.records import LevelChange
@@ -42,6 +42,7 @@ class ClusterLevel:
 
     Attributes:
         levels: see above.
+        started_at: the `now` of the node's start.
         dates: the clocks of the members.
         is_latest: whether the latest of `levels` is in force, so that nothing changes any more.
 
@@ -62,7 +63,8 @@ class ClusterLevel:
         self._raft = replica.raft
         self.levels = levels
         self.is_latest = False
-        self.dates = Dates()
+        self.started_at = now
+        self.dates = Dates(replica)
         self.dates.read(replica.raft.me, date_ms, now)
         self._announced: dict[NodeId, Levels] = {replica.raft.me: levels}
         self._was_written_to = False
@@ -109,12 +111,8 @@ class ClusterLevel:
 
     def date_ms(self, now: int) -> int:
         """Returns the date by most clocks, or by that of this node if they do not agree."""
-        majority_date = self.dates.majority_date(self._raft.configuration, now)
-        return self.own_date_ms(now) if majority_date is None else majority_date
-
-    def own_date_ms(self, now: int) -> int:
-        """Returns the date by the clock of this node."""
-        return self.dates.date_of(self._raft.me, now)
+        majority_date = self.dates.majority_date(now)
+        return self.dates.own_clock_ms(now) if majority_date is None else majority_date
 
     def announced(self, node: NodeId, levels: Levels) -> None:
         """Notes the levels that another server knows."""
@@ -161,10 +159,8 @@ class ClusterLevel:
         log = map(raft.entry_at, range(raft.log_start.index + 1, raft.last_index + 1))
         self._was_written_to = raft.log_start.index > 0 or any(map(has_writes, log))
         if not self._was_written_to:
-            date_ms = self.dates.majority_date(raft.configuration, now)
-            if date_ms is None:  # no key has a time to live yet
-                date_ms = self.dates.date_of(raft.me, now)
-            self._replica.set_level(LevelChange(level, date_ms), now)
+            # Any clock will do, because no key has a time to live yet.
+            self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
 
     def _level_without_consent(self) -> int:
         """Returns the latest level that keeps out no node that has served.
@@ -206,12 +202,9 @@ class ClusterLevel:
         if latest <= self.present:
             return False
         self._check_all_offer(latest, known)
-        date_ms = self.dates.majority_date(self._raft.configuration, now)
+        date_ms = self.dates.majority_date(now)
         if date_ms is None:
-            raise CommandError(
-                "the clocks of the members differ by more than 2 s: set them first, and restart "
-                "the nodes that had a wrong one"
-            )
+            raise CommandError(CLOCKS_DIFFER)
         self._replica.set_level(LevelChange(latest, date_ms), now)
         return True
 

@@ -9,6 +9,7 @@ from quorate.kv.definition import Command
 from quorate.kv.errors import CommandError
 from quorate.kv.keyspace import databases_at
 from quorate.kv.replies import OK, Reply, SimpleString
+from quorate.kv.syntax import parse_integer
 from quorate.node.acl_command import acl
 from quorate.node.client_command import ClientCommand, Clients
 from quorate.node.commands import Arguments, Parser
@@ -165,6 +166,14 @@ class LocalCommands:
                 is_quarantined = self._overview.quarantine is not None
                 self._overview.healing.order(arguments[2:], is_quarantined=is_quarantined)
                 return OK
+            case "quorate.date":
+                if len(self._overview.stamps.checked(arguments)) != 3:
+                    raise CommandError("wrong number of arguments for 'quorate.date' command")
+                if arguments[1].upper() != b"CORRECT":
+                    raise CommandError("syntax error")
+                by_ms = parse_integer(arguments[2])
+                is_corrected = self._level.dates.correct(by_ms, now, leader_address=leader_address)
+                return OK if is_corrected else SimpleString("The date agrees with the clocks")
             case "quorate.member":
                 order = self._overview.stamps.checked(arguments)
                 self._members.execute(order, now, leader_address=leader_address)

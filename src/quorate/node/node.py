@@ -214,9 +214,7 @@ class Node:
 
     def _compare_clocks(self, now: int) -> None:
         self._compared = self.raft.configuration
-        if self.level.levels.highest == 1:
-            return  # nothing has a date, and logs stay as commit 1ef8e93 writes them
-        self.replica.set_date(self.level.dates.majority_date(self._compared, now), now)
+        self.level.dates.compare(now)
 
     # ------------------------------------------------------------------ the end
 

@@ -243,6 +243,8 @@ class Overview:
             obstacle=self.obstacle,
             comparison=self.comparer.status(info.read_monotonic_us()),
             quarantine=self.quarantine,
+            date_ms=self._level.dates.cluster_date(now),
+            clocks=self._level.dates.clocks(now),
             level=self._level.present,
             latest_level=self._level.offered,
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,

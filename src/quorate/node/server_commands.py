@@ -102,7 +102,7 @@ class ServerCommands:
         text = describe(
             view,
             self.statistics,
-            uptime_s=max(0, self._level.own_date_ms(now) - info.started_ms) // 1000,
+            uptime_s=(now - self._level.started_at) // 1_000_000,
             memory=info.measure_memory(),
             only={section.decode(errors="replace").lower() for section in sections},
         )

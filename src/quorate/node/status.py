@@ -145,6 +145,13 @@ class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
     recent_writes: int = 0
 
 
+class ClockStatus(msgspec.Struct, frozen=True):
+    """What the clock of a member shows, in milliseconds since 1970."""
+
+    id: int
+    clock_ms: int
+
+
 class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Something that is wrong, as a node reports it; see `node.findings.definition`.
 
@@ -234,6 +241,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
         cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
             is, and in a cluster of an earlier release before level 7.
         predecessors: the clusters that this one was restored or recovered from, newest first.
+        date_ms: the cluster's date, by which keys expire; None if it is not known, and at level 1.
+        clocks: of the members, counted on from their last readings.
         findings: what is wrong; None from an earlier release.
     """
 
@@ -297,6 +306,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     quarantine: Quarantine | None = None
     cluster_identity: str = ""
     predecessors: tuple[Predecessor, ...] = ()
+    date_ms: int | None = None
+    clocks: tuple[ClockStatus, ...] = ()
     findings: tuple[FindingStatus, ...] | None = None
 
 

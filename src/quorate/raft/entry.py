@@ -31,6 +31,8 @@ class EntryKind(enum.IntEnum):
     """
     COMPARISON = 7
     """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
+    DATE = 4
+    """An operator's correction: the date of this entry (`encode_date`). From level 7 on."""
 
 
 ENTRY_HEADER_BYTES = 35

@@ -7,6 +7,7 @@ import msgspec
 from quorate.codec.batch import Operation
 from quorate.raft.ready import ForwardedProposal
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.calendar import Calendar
 
 Batch = list[tuple[int, Operation]]
 """The operations of one entry, each with its ticket."""
@@ -35,8 +36,10 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
         last_applied_term: its term.
         time_ms: cluster time of that entry.
         level: in force. At level 1 neither this field nor the next is stored.
-        date_offset_ms: the date minus cluster time.
+        date_offset_ms: the stored date minus cluster time; see `Calendar`.
         draft: the number of the level's draft. It is not stored for a released level.
+        date_shift_ms: see `Calendar`. This field and the next are stored only after a correction.
+        date_corrected_index: see `Calendar`.
     """
 
     last_applied: int
@@ -45,6 +48,12 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     level: int = 1
     date_offset_ms: int = 0
     draft: int = 0
+    date_shift_ms: int = 0
+    date_corrected_index: int = 0
+
+    @property
+    def calendar(self) -> Calendar:
+        return Calendar(self.date_offset_ms, self.date_shift_ms, self.date_corrected_index)
 
 
 class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):

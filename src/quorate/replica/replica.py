@@ -18,8 +18,8 @@ from quorate.codec.batch import Operation, operation_bytes
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
-from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import PeerMessage, ReplicaReport
+from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.raft.ready import ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
@@ -313,6 +313,10 @@ class Replica(Generic[QueryT, ResultT]):
     def set_date(self, date_ms: int | None, now: int) -> None:
         """Takes in the date on which the clocks of a majority agree; None if they do not."""
         self._raft.set_date(date_ms, now)
+
+    def correct_date(self, date_ms: int, now: int) -> None:
+        """Makes this the present date of the cluster, if this server leads."""
+        self._raft.propose(encode_date(date_ms), now, kind=EntryKind.DATE)
 
     def set_level(self, change: LevelChange, now: int) -> None:
         """Sets the rules by which entries are applied, if this server leads."""

@@ -15,6 +15,7 @@ import msgspec
 from quorate.codec.batch import Operation, OperationResult, Submission, decode_batch
 from quorate.codec.errors import DecodeError
 from quorate.raft.entry import Entry, EntryKind, decode_date
+from quorate.replica.calendar import CORRECTION_LEVEL, Calendar
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.sessions import SessionTable
@@ -44,6 +45,17 @@ def _stored_draft(level: int) -> tuple[int, ...]:
 def decode_level(data: bytes) -> LevelChange:
     """Decodes the data of such an entry."""
     return _level_decoder.decode(data)
+
+
+def calendar_after(calendar: Calendar, entry: Entry, level: int) -> Calendar:
+    """Returns the calendar from the next entry on; `level` is in force before that entry."""
+    if entry.kind == EntryKind.LEVEL:
+        return calendar.caught_up(entry, decode_level(entry.data).date_ms)
+    if entry.kind == EntryKind.NO_OP and level > 1:
+        return calendar.caught_up(entry, decode_date(entry.data))
+    if entry.kind == EntryKind.DATE and level >= CORRECTION_LEVEL:
+        return calendar.corrected(entry, decode_date(entry.data))
+    return calendar
 
 
 def decode_section(section: bytes) -> StateSection:
@@ -110,6 +122,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     Attributes:
         is_entry_open: whether `apply` has begun and not ended. If it has paused (`quorate.slices`),
             the state is that of no entry, and nothing else may use the machine.
+        calendar: gives the dates from level 2 on; read-only.
     """
 
     def __init__(
@@ -128,7 +141,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._last_applied_term = 0
         self._time_ms = 0
         self._level = 1
-        self._date_offset_ms = 0
+        self.calendar = Calendar()
         self._sections = 0
         self._is_restored = False
         self._restored_head: SectionHead | None = None
@@ -170,8 +183,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def date_ms(self) -> int:
-        """The date of the last entry applied, in milliseconds since 1970; from level 2 on."""
-        return self._time_ms + self._date_offset_ms
+        """The shown date of the last entry, in milliseconds since 1970; from level 2 on."""
+        return self._time_ms + self.calendar.offset_ms
 
     def apply(
         self, entry: Entry, reads: ReadsBeforeWrites[QueryT, ResultT] | None = None
@@ -208,7 +221,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._sessions.begin_entry(entry.index)
         self._sessions.expire(entry.time_ms)
         if entry.kind != EntryKind.DATA:
-            self._date_offset_ms = self._date_offset_from(entry)
+            self._set_calendar(calendar_after(self.calendar, entry, self._level))
             if entry.kind == EntryKind.LEVEL:
                 change = decode_level(entry.data)
                 check_level(change.level, change.draft, latest=self.latest_level)
@@ -294,9 +307,15 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         parts = (self._head, self._sessions.digest(), self._machine.digest())
         return hashlib.sha256(_encoder.encode(parts)).digest()
 
+    def _set_calendar(self, calendar: Calendar) -> None:
+        if self._leveled is not None and calendar.corrected_index != self.calendar.corrected_index:
+            self._leveled.shift_dates(calendar.shift_ms, index=calendar.corrected_index)
+        self.calendar = calendar
+
     def _enter(self, index: int) -> None:
         if self._leveled is not None:
-            self._leveled.enter(index=index, date_ms=self.date_ms, level=self._level)
+            date_ms = self._time_ms + self.calendar.stored_offset_ms
+            self._leveled.enter(index=index, date_ms=date_ms, level=self._level)
             if self._level > 1:
                 self._sessions.limit_replies(self._leveled.dropped_reply)
             if self._level >= _OLDEST_WRITES_LEVEL:
@@ -305,23 +324,13 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def set_time(self, time_ms: int) -> None:
         """Takes in the present cluster time, for reads that tell the time."""
         if self._level > 1 and self._leveled is not None:
-            self._leveled.set_date(max(time_ms, self._time_ms) + self._date_offset_ms)
+            self._leveled.set_date(max(time_ms, self._time_ms) + self.calendar.stored_offset_ms)
 
     def date_of(self, entry: Entry) -> int | None:
         """Returns the `date_ms` that the next entry would give; None at level 1, which has none."""
         if self._level == 1 and entry.kind != EntryKind.LEVEL:
             return None
-        return entry.time_ms + self._date_offset_from(entry)
-
-    def _date_offset_from(self, entry: Entry) -> int:
-        """Returns the date minus cluster time from the next entry on. The date never goes back."""
-        if entry.kind == EntryKind.LEVEL:
-            told_ms = decode_level(entry.data).date_ms
-        elif entry.kind == EntryKind.NO_OP and self._level > 1:
-            told_ms = decode_date(entry.data)
-        else:
-            return self._date_offset_ms
-        return max(self._date_offset_ms, told_ms - entry.time_ms)
+        return entry.time_ms + calendar_after(self.calendar, entry, self._level).offset_ms
 
     @property
     def next_deadline_ms(self) -> int | None:
@@ -329,7 +338,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         if self._level == 1 or self._leveled is None:
             return None
         date_ms = self._leveled.next_deadline_ms
-        return None if date_ms is None else date_ms - self._date_offset_ms
+        return None if date_ms is None else date_ms - self.calendar.stored_offset_ms
 
     @property
     def _head(self) -> tuple[int, ...]:
@@ -337,7 +346,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         head = (self._last_applied, self._last_applied_term, self._time_ms)
         if self._level == 1:
             return head
-        return (*head, self._level, self._date_offset_ms, *_stored_draft(self._level))
+        if self.calendar.corrected_index:
+            offset_ms, *correction = self.calendar
+            return (*head, self._level, offset_ms, LEVELS.draft_of(self._level), *correction)
+        return (*head, self._level, self.calendar.stored_offset_ms, *_stored_draft(self._level))
 
     def _begin_restoring(self, head: SectionHead) -> None:
         check_level(head.level, head.draft, latest=self.latest_level)
@@ -346,7 +358,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._last_applied_term = head.last_applied_term
         self._time_ms = head.time_ms
         self._level = head.level
-        self._date_offset_ms = head.date_offset_ms
+        self._set_calendar(head.calendar)
         self._enter(head.last_applied)
 
     def _perform(

@@ -40,9 +40,13 @@ class LeveledMachine(Protocol):
 
         Args:
             index: of the entry.
-            date_ms: the date of the entry, in milliseconds since 1970.
+            date_ms: the stored date of the entry (`Calendar`), in milliseconds since 1970.
             level: the rules by which its commands are executed.
         """
+        ...
+
+    def shift_dates(self, shift_ms: int, *, index: int) -> None:
+        """Takes in what clients' dates are ahead of stored ones, since the entry of this index."""
         ...
 
     def set_date(self, date_ms: int) -> None:

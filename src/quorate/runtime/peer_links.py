@@ -42,6 +42,7 @@ from quorate.runtime.process_setup import handshake_limit, report_failure
 from quorate.runtime.tls_session import TlsSession
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
+from quorate.wire.clock_message import ClockMessage
 from quorate.wire.errors import PeerRefusedError
 from quorate.wire.peer_certificate import Certificate
 from quorate.wire.peer_hello import Hello
@@ -106,6 +107,7 @@ class PeerLinks:
 
     Attributes:
         has_unknown_host: set when a certificate was refused that a newer members' list may fit.
+        on_clock_message: handles those messages; by default they are ignored.
     """
 
     def __init__(
@@ -121,6 +123,7 @@ class PeerLinks:
         tls: NodeTls | None = None,
     ) -> None:
         self.has_unknown_host = asyncio.Event()
+        self.on_clock_message: Callable[[PeerProtocol, ClockMessage], None] = lambda *_: None
         self._peer_log = ConnectionLog("peer")
         self._admission = PeerAdmission[PeerProtocol](
             hello,
@@ -186,9 +189,13 @@ class PeerLinks:
     def end_revoked_links(self) -> None:
         """Ends the links with servers that have shown a certificate which is revoked by now."""
         assert self._tls is not None
-        for link in [*self._open, *map(self._admission.outgoing, self._connecting)]:
-            if link and link.certificate and link.certificate.serial in self._tls.contexts.revoked:
+        for link in [*self._open, *self.outgoing()]:
+            if link.certificate and link.certificate.serial in self._tls.contexts.revoked:
                 link.abort("its certificate was revoked")
+
+    def outgoing(self) -> list[PeerProtocol]:
+        """Returns the links on which this server sends."""
+        return list(filter(None, map(self._admission.outgoing, self._connecting)))
 
     def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
         """Sends messages, or drops them if there is no link."""
@@ -240,6 +247,10 @@ class PeerLinks:
             self._listener.received(sender, messages)
         else:
             self._listener.sign_of_life(sender)
+
+    def clock_message_received(self, protocol: PeerProtocol, message: ClockMessage) -> None:
+        """Passes a message about clocks on."""
+        self.on_clock_message(protocol, message)
 
     def carrying_changed(self, protocol: PeerProtocol) -> None:
         """Passes on the start or the end of a large message's way."""

@@ -14,6 +14,7 @@ from quorate.runtime.clock import monotonic_us
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.tcp import keep_alive
 from quorate.runtime.tls_session import TlsSession, describe_failure
+from quorate.wire.clock_message import ClockMessage
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
 from quorate.wire.peer_certificate import Certificate
 from quorate.wire.peer_hello import Hello, Refusal
@@ -47,6 +48,9 @@ class LinkOwner(Protocol):
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
         """Handles messages; none if a part of a large one was delivered, in either direction."""
+
+    def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
+        """Handles a question about this server's clock, or an answer about the other's."""
 
     def carrying_changed(self, protocol: "PeerProtocol") -> None:
         """Handles the start or the end of a large message's way to the other side."""
@@ -206,6 +210,11 @@ class PeerProtocol(asyncio.Protocol):
             if output:
                 self._write(output)
             self._note_carrying()
+        if (about_clocks := self._connection.clock_message) is not None:
+            self._connection.clock_message = None
+            self._owner.clock_message_received(self, about_clocks)
+            if not messages:
+                return  # that would be taken for a part of a large message
         self._owner.received(self.peer, messages)
 
     def _fail(self, error: PeerProtocolError) -> None:
@@ -257,6 +266,12 @@ class PeerProtocol(asyncio.Protocol):
         if buffered < self._max_buffered_bytes and unsent < MAX_UNSENT_BYTES:
             self._write(self._connection.send(messages, monotonic_us()))
             self._note_carrying()
+
+    def send_clock_message(self, message: ClockMessage) -> None:
+        """Sends a message about clocks, or drops it if it would have to wait."""
+        assert self._transport is not None
+        if not self._transport.is_closing() and not self._transport.get_write_buffer_size():
+            self._write(self._connection.send_clock_message(message))
 
     def close(self) -> None:
         """Closes the connection when all is sent, or as soon as it is made."""

@@ -37,6 +37,7 @@ from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.clock_exchange import reading_clocks
 from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
     ACCESS_ADVICE,
@@ -328,6 +329,7 @@ async def _run(
         reuse_memory_of_large_values(config.memory.size)
     with (
         _maintaining_tls(config, tls, node, links),
+        reading_clocks(node, links),
         logging_findings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):

@@ -12,6 +12,7 @@ import msgspec
 
 from quorate.kv import level1
 from quorate.kv.collection import Collection
+from quorate.kv.database import shifted
 from quorate.kv.hash_value import Hash
 from quorate.kv.keyspace import Keyspace
 from quorate.kv.list_value import List
@@ -42,11 +43,12 @@ _section_decoder = msgspec.msgpack.Decoder(Section)
 
 
 class _Part(NamedTuple):
-    """A part of the collection or long string in a key, and the date of its snapshot."""
+    """A part of the collection or long string in a key, and the `Clock` of its snapshot."""
 
     head: KeyRecord
     content: object
-    date_ms: int
+    time_ms: int
+    shift_ms: int
 
 
 def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
@@ -88,7 +90,10 @@ def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
         if state.head.level > LEVELS.highest:
             raise _unreadable(f"it has level {state.head.level}")
         for section in state.machine:
-            yield from _level1_items(section) if state.head.level == 1 else _section_items(section)
+            if state.head.level == 1:
+                yield from _level1_items(section)
+            else:
+                yield from _section_items(section, state.head.date_shift_ms)
         is_whole = state.is_last
     if not is_whole:
         raise SourceError("the snapshot ends too early: take another one")
@@ -102,7 +107,7 @@ def _level1_items(section: bytes) -> Iterator[Record]:
         yield StringRecord(database=0, key=key, value=value)
 
 
-def _section_items(data: bytes) -> Iterator[Record | _Part]:
+def _section_items(data: bytes, shift_ms: int) -> Iterator[Record | _Part]:
     section = _section_decoder.decode(data)
     if section.script is not None:
         kind = LibraryRecord if isinstance(section.script, Library) else ScriptRecord
@@ -111,17 +116,16 @@ def _section_items(data: bytes) -> Iterator[Record | _Part]:
     for key, value, deadline_ms in section.items:
         if 0 < deadline_ms <= section.time_ms:
             continue
+        date_ms = shifted(deadline_ms, shift_ms) if deadline_ms else None
         if isinstance(value, bytes):
-            yield StringRecord(
-                database=database, key=key, deadline_ms=deadline_ms or None, value=value
-            )
+            yield StringRecord(database=database, key=key, deadline_ms=date_ms, value=value)
         else:
-            head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms or None)
-            yield _Part(head, value, section.time_ms)
+            head = KeyRecord(database=database, key=key, deadline_ms=date_ms)
+            yield _Part(head, value, section.time_ms, shift_ms)
 
 
 def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
-    head, content, date_ms = next(parts)
+    head, content, time_ms, shift_ms = next(parts)
     contents = chain([content], (part.content for part in parts))
     if is_string_part(content):
         return iter([_string_record(head, contents)])
@@ -136,7 +140,7 @@ def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
         sorted_sets = (_restored(SortedSet, [each]) for each in contents)
         scores = ((member, each.score(member)) for each in sorted_sets for member in each.names())
         return sorted_set_records(head, scores)
-    return hash_records(head, _fields(_restored(Hash, contents), date_ms))
+    return hash_records(head, _fields(_restored(Hash, contents), time_ms, shift_ms))
 
 
 def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
@@ -157,8 +161,9 @@ def _restored(kind: type[CollectionT], parts: Iterable[object]) -> CollectionT:
     return collection
 
 
-def _fields(fields: Hash, date_ms: int) -> Iterator[Field]:
+def _fields(fields: Hash, time_ms: int, shift_ms: int) -> Iterator[Field]:
     for field in fields.names():
-        value = fields.value_at(field, date_ms)
+        value = fields.value_at(field, time_ms)
         if value is not None:
-            yield field, value, fields.deadline(field)
+            deadline_ms = fields.deadline(field)
+            yield field, value, None if deadline_ms is None else shifted(deadline_ms, shift_ms)

@@ -75,5 +75,8 @@ PIECES = "pieces"
 COMPARISON = "comparison"
 """Receives `ReplicaReport`, and compares its replica by it (`node.comparison`)."""
 
-FEATURES = (PIECES, COMPARISON)
+CLOCKS = "clocks"
+"""Answers questions about its clock (`wire.clock_message`)."""
+
+FEATURES = (PIECES, COMPARISON, CLOCKS)
 """The features of this release."""

@@ -32,6 +32,8 @@ class FrameKind(enum.IntEnum):
     """The last piece of a large message."""
     RECEIPT = 6
     """How many bytes of pieces have been received on this connection."""
+    CLOCK = 7
+    """A question about the receiver's clock, or its answer (`wire.clock_message`)."""
 
 
 _KINDS: Final = {int(kind): kind for kind in FrameKind}

@@ -22,7 +22,8 @@ from quorate.codec.errors import DecodeError
 from quorate.codec.large import encode_message_parts, is_large_message
 from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.messages import AppendEntries, Forward, PeerMessage
-from quorate.wire.announcement import PIECES
+from quorate.wire.announcement import CLOCKS, PIECES
+from quorate.wire.clock_message import ClockMessage, decode_clock_message, encode_clock_message
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
 from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, encode_frame
 from quorate.wire.peer_hello import (
@@ -60,6 +61,9 @@ class PeerConnection:
     The side that connects sends `greet()` at once; the other side sends its own when it accepts.
     When `hello` is set, each side either calls `accept()`, or sends `refuse(reason)` and closes.
     After a `PeerProtocolError` the connection has to be closed; later bytes are ignored.
+
+    Attributes:
+        clock_message: the latest one that has arrived; its reader sets this to None.
     """
 
     def __init__(self, mine: Hello, *, max_frame_bytes: int = DEFAULT_MAX_FRAME_BYTES) -> None:
@@ -71,6 +75,7 @@ class PeerConnection:
                 soon as its header has arrived. It also bounds the bytes that are held back until
                 the other side is accepted.
         """
+        self.clock_message: ClockMessage | None = None
         self._mine = mine
         self._theirs: Hello | None = None
         self._max_frame_bytes = max_frame_bytes
@@ -168,6 +173,13 @@ class PeerConnection:
         if self._large.is_busy:
             frames += self._large.take_frames(now)
         return b"".join(frames)
+
+    def send_clock_message(self, message: ClockMessage) -> bytes:
+        """Encodes a message to a server that was accepted; nothing if it lacks the feature."""
+        assert self._theirs is not None, "it was accepted"
+        if CLOCKS not in self._theirs.features:
+            return b""
+        return encode_frame(FrameKind.CLOCK, encode_clock_message(message))
 
     def _enter_term(self, term: int) -> None:
         """Drops unsent large messages of older terms.
@@ -287,6 +299,8 @@ class PeerConnection:
                         messages.append(decode_message(whole))
                 case FrameKind.RECEIPT:
                     self._large.read_receipt(body)
+                case FrameKind.CLOCK:
+                    self.clock_message = decode_clock_message(body)
                 case _:
                     self._reject_frame(kind, body)
         return messages

@@ -1,5 +1,82 @@
-"""Findings about the cluster's date."""
+"""Findings about the cluster's date and the clocks of the nodes."""
 
-from quorate.node.findings.definition import Family
+from collections.abc import Iterator
+
+from quorate.node.durations import format_duration
+from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.status import NodeStatus
+from quorate.replica.calendar import CORRECTION_LEVEL
 
 DATE = Family()
+
+TOLERANCE_MS = 5_000
+"""Well above what clocks that agree, delays and many elections can add up to."""
+
+_CORRECT = "if the clocks are right, run `quorate date --correct`; else set them"
+
+
+def describe_difference(ahead_ms: int) -> str:
+    """Returns words such as `3.0 h ahead of`."""
+    return f"{format_duration(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'}"
+
+
+def _voters_clocks(status: NodeStatus) -> tuple[list[int], int]:
+    """Returns the clocks of the voters that were read, in order, and how many are a majority."""
+    voters = {member.id for member in status.members if member.votes}
+    clocks = sorted(each.clock_ms for each in status.clocks if each.id in voters)
+    return clocks, len(voters) // 2 + 1
+
+
+def ahead_of_majority_ms(status: NodeStatus, date_ms: int) -> int:
+    """Returns by how much a date is ahead of all clocks of a majority; negative if it is behind."""
+    clocks, majority = _voters_clocks(status)
+    if len(clocks) < majority:
+        return 0
+    return max(0, date_ms - clocks[majority - 1]) + min(0, date_ms - clocks[-majority])
+
+
+@DATE.finding(
+    "date-differs",
+    "critical",
+    cause="the cluster's date differs from the clocks of a majority, so keys that are given a date "
+    "expire too early or too late",
+    action=_CORRECT,
+)
+def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
+    ahead_ms = 0 if status.date_ms is None else ahead_of_majority_ms(status, status.date_ms)
+    if abs(ahead_ms) <= TOLERANCE_MS:
+        return
+    action = _CORRECT
+    if status.level < CORRECTION_LEVEL:
+        action = (
+            f"if the clocks are right, the cluster needs level {CORRECTION_LEVEL} for a "
+            "correction, and `quorate date` says how; else set them"
+        )
+    yield Occurrence(
+        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of a majority, so keys "
+        f"with EXAT or EXPIREAT expire too {'early' if ahead_ms > 0 else 'late'}",
+        action=action,
+    )
+
+
+@DATE.finding(
+    "clock-differs",
+    "warning",
+    cause="the node's clock differs from those of the other nodes. After an outage, the cluster "
+    "needs a majority of right clocks to find the date",
+    action="set the clock of its machine, and keep it set with NTP",
+    delay_s=3,  # clocks that are set together are not read together
+)
+def _clock_differs(status: NodeStatus) -> Iterator[Occurrence]:
+    own_ms = next((each.clock_ms for each in status.clocks if each.id == status.id), None)
+    clocks, majority = _voters_clocks(status)
+    if own_ms is None or len(clocks) < majority:
+        return
+    if abs(ahead_ms := ahead_of_majority_ms(status, own_ms)) > TOLERANCE_MS:
+        yield Occurrence(f"its clock is {describe_difference(ahead_ms)} the clocks of a majority")
+        return
+    # Of two clocks that differ, neither has a majority against it. Then the date decides.
+    is_outvoted = sum(abs(own_ms - each) <= TOLERANCE_MS for each in clocks) < majority
+    if is_outvoted and status.date_ms is not None and abs(own_ms - status.date_ms) > TOLERANCE_MS:
+        difference = describe_difference(own_ms - status.date_ms)
+        yield Occurrence(f"its clock is {difference} the cluster's date, and no majority agrees")

@@ -1,0 +1,47 @@
+"""How the date follows from cluster time, entry by entry.
+
+There are two dates. The *stored date* is the one by which keys expire, and deadlines are kept in
+it. It never goes back, so whatever has to grow for ever can be derived from it. The *shown date*
+is the one that clients give and get. The two are equal until an operator corrects the date.
+
+A correction changes only the difference between them. So it shifts all deadlines at once without
+touching one: times to live stay, an expired key stays expired, and a snapshot under way stays true.
+"""
+
+from typing import Final, NamedTuple
+
+from quorate.raft.entry import Entry
+
+CORRECTION_LEVEL: Final = 7
+"""From this level on the date can be corrected."""
+
+
+class Calendar(NamedTuple):
+    """The dates of a cluster, as of one entry.
+
+    Attributes:
+        stored_offset_ms: the stored date minus cluster time. It only grows.
+        shift_ms: the shown date minus the stored one.
+        corrected_index: of the last entry that corrected the date; 0 if none did.
+    """
+
+    stored_offset_ms: int = 0
+    shift_ms: int = 0
+    corrected_index: int = 0
+
+    @property
+    def offset_ms(self) -> int:
+        """The shown date minus cluster time."""
+        return self.stored_offset_ms + self.shift_ms
+
+    def caught_up(self, entry: Entry, date_ms: int) -> "Calendar":
+        """Moves both dates on after an outage, so that keys expire. They never go back."""
+        behind_ms = date_ms - entry.time_ms - self.offset_ms
+        if not date_ms or behind_ms <= 0:
+            return self
+        return self._replace(stored_offset_ms=self.stored_offset_ms + behind_ms)
+
+    def corrected(self, entry: Entry, date_ms: int) -> "Calendar":
+        """Gives an entry this shown date, and leaves the stored date as it is."""
+        shift_ms = date_ms - entry.time_ms - self.stored_offset_ms
+        return Calendar(self.stored_offset_ms, shift_ms, entry.index)

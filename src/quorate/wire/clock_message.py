@@ -1,0 +1,48 @@
+"""How one server reads the clock of another, with the feature `CLOCKS`.
+
+The answer comes on the connection of the question, and repeats the time of the question. So the
+asking server knows how old the answer is at most, whatever has delayed it.
+"""
+
+from typing import Annotated
+
+import msgspec
+
+from quorate.codec.errors import DECODER_ERRORS, DecodeError
+from quorate.codec.peer import MAX_TIME_MS
+
+_Time = Annotated[int, msgspec.Meta(ge=0, le=MAX_TIME_MS)]
+
+
+class ClockQuestion(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """What does your clock show? `asked_at` is the `now` of the sender."""
+
+    asked_at: _Time
+
+
+class ClockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The answer to `ClockQuestion`.
+
+    Attributes:
+        asked_at: as in the question.
+        clock_ms: what the clock of the answering server shows, in milliseconds since 1970.
+        date_ms: the cluster's date, if that server leads and knows it; else 0.
+    """
+
+    asked_at: _Time
+    clock_ms: _Time
+    date_ms: _Time
+
+
+ClockMessage = ClockQuestion | ClockAnswer
+
+encode_clock_message = msgspec.msgpack.Encoder().encode
+_decoder: msgspec.msgpack.Decoder[ClockMessage] = msgspec.msgpack.Decoder(ClockMessage)
+
+
+def decode_clock_message(body: bytes) -> ClockMessage:
+    """Decodes the body of a frame, or raises `DecodeError`."""
+    try:
+        return _decoder.decode(body)
+    except DECODER_ERRORS as error:
+        raise DecodeError(f"not a message about clocks: {error}") from error
