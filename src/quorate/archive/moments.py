@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from quorate.archive.date_scan import search_archive
 from quorate.archive.errors import NoSuchMomentError
 from quorate.archive.names import ArchivedSnapshot, format_date
 from quorate.archive.reader import ArchiveReader
@@ -30,13 +31,26 @@ LATEST = Moment()
 """The state after the last entry in the archive."""
 
 
-def replay_moment(reader: ArchiveReader, moment: Moment) -> Replay:
+def replay_moment(reader: ArchiveReader, moment: Moment, *, clock_ms: int | None = None) -> Replay:
     """Returns the state at a moment. `reader.damage` names damage that it has gone around.
 
+    `clock_ms`, this machine's clock, helps to tell whether the dates in the archive were right.
+
     Raises:
-        NoSuchMomentError: the moment is outside the archive, in a gap, or behind damage.
+        NoSuchMomentError: the moment is outside the archive, in a gap, or behind damage; or it is a
+            date that does not stand for one state.
         ArchiveError: the archive cannot be read.
     """
+    if moment.date_ms is None:
+        return _replay(reader, moment)
+    source = f"the archive {reader.archive.location}"
+    found = search_archive(reader, moment.date_ms).conclude(source, clock_ms=clock_ms)
+    replay = _replay(reader, moment if found.index is None else Moment(index=found.index))
+    replay.remarks = found.remarks
+    return replay
+
+
+def _replay(reader: ArchiveReader, moment: Moment) -> Replay:
     snapshots = reader.archive.snapshots()
     following = next(filter(moment.is_before, snapshots), None)
     earlier = snapshots if following is None else snapshots[: snapshots.index(following)]
@@ -59,6 +73,20 @@ def replay_moment(reader: ArchiveReader, moment: Moment) -> Replay:
     return replay
 
 
+def advice_on_unix_time(index: int) -> str:
+    """Returns the end of the error for a number that is no index, if it may be meant as a time."""
+    match len(str(index)):
+        case 8 | 12 | 14 if str(index).startswith("20"):
+            return ". A number is an index; write a time as in '2026-12-25 14:03:07'"
+        case 10:
+            return f". A number is an index; write seconds since 1970 as @{index}"
+        case 13:
+            seconds = f"{index // 1000}.{index % 1000:03d}"
+            return f". A number is an index; write milliseconds since 1970 as @{seconds}"
+        case _:
+            return ""
+
+
 def _refusal(
     reader: ArchiveReader,
     wanted: Moment,
@@ -75,6 +103,8 @@ def _refusal(
         reason = f"nothing after {reached} can be restored: give --at {reached.index}"
     else:
         reason = f"it ends with {reached}: leave out --at to take that"
+    if wanted.index is not None and (wanted.index > last_index or reached.index == 0):
+        reason += advice_on_unix_time(wanted.index)
     damage = "".join(f". {text}" for text in reader.damage)
     return NoSuchMomentError(
         f"the archive {reader.archive.location} does not have {wanted}; {reason}{damage}"

@@ -5,8 +5,9 @@ Read-only. A directory does not say how much of its log was committed, so all of
 
 from contextlib import closing
 
+from quorate.archive.date_search import DateSearch, read_head
 from quorate.archive.errors import DamageError, NoSuchMomentError
-from quorate.archive.moments import LATEST, Moment
+from quorate.archive.moments import LATEST, Moment, advice_on_unix_time
 from quorate.archive.replay import Position, Replay
 from quorate.codec.batch import Submission, decode_batch
 from quorate.raft.entry import EntryKind
@@ -74,6 +75,33 @@ class NodeData:
         commands = [c for each in operations if isinstance(each, Submission) for c in each.commands]
         return commands[place.position - 1] if place.position <= len(commands) else None
 
+    def locate(self, moment: Moment, *, clock_ms: int) -> tuple[Moment, tuple[str, ...]]:
+        """Returns the moment to `replay` for one that an operator gave, and remarks on it.
+
+        Raises:
+            NoSuchMomentError: it is a date that does not stand for one state.
+        """
+        if moment.date_ms is None:
+            return moment, ()
+        search = DateSearch(moment.date_ms)
+        if self.snapshot_index and not self._has_whole_log:
+            location = self._disk.location(self._snapshot_name)
+            with closing(self._disk.open(self._snapshot_name)) as file:
+                search.begin_with(read_head(file, location))
+        for entry in self._entries:
+            if entry.index > search.index:
+                search.add_entry(entry, {})
+        found = search.conclude(self.location, clock_ms=clock_ms)
+        return moment if found.index is None else Moment(index=found.index), found.remarks
+
+    @property
+    def _has_whole_log(self) -> bool:
+        return bool(self._entries) and self._entries[0].index == 1
+
+    @property
+    def _snapshot_name(self) -> str:
+        return snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
+
     def replay(self, moment: Moment = LATEST, interceptor: Interceptor | None = None) -> Replay:
         """Returns the state at a moment.
 
@@ -84,7 +112,8 @@ class NodeData:
         """
         until = self.last_index if moment.index is None else moment.index
         if not 0 < until <= self.last_index:
-            raise self._lacks(moment, f"its log ends with index {self.last_index}")
+            advice = advice_on_unix_time(until)
+            raise self._lacks(moment, f"its log ends with index {self.last_index}{advice}")
         replay = self._begin(moment)
         replay.sessions.interceptor = interceptor
         for entry in self._entries:
@@ -107,13 +136,13 @@ class NodeData:
         if self.snapshot_index == 0:
             return Replay()
         if moment.index is None or moment.index >= self.snapshot_index:
-            name = snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
+            name = self._snapshot_name
             with closing(self._disk.open(name)) as file:
                 replay = Replay.of_snapshot(file, self._disk.location(name))
             if not _is_after(replay.date_ms, moment):
                 return replay
             first = replay.position
-        if self._entries and self._entries[0].index == 1:
+        if self._has_whole_log:
             return Replay()
         raise self._lacks(moment, f"it begins with the snapshot of {first}")
 

@@ -112,6 +112,11 @@ class ArchiveReader:
                         farthest = contents
         return replay.index == until
 
+    def read_intact(self, pieces: Iterable[Piece]) -> Generator[PieceContents, None, None]:
+        """Yields the contents of those pieces that are not damaged."""
+        with closing(self._read_all(self._read, pieces)) as all_contents:
+            yield from (each for each in all_contents if not isinstance(each, DamageError))
+
     def note_damage(self, text: str) -> None:
         if text not in self.damage:
             self.damage.append(text)

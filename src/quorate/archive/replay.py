@@ -40,6 +40,7 @@ class Replay:
         machine: the data in it.
         sessions: those in it.
         date_ms: of the last entry; None if that is not known.
+        remarks: on how far it is the state at the date that was asked for; see `Found`.
     """
 
     def __init__(self) -> None:
@@ -53,6 +54,7 @@ class Replay:
             self.machine, self.sessions, latest_level=LEVELS.highest
         )
         self.date_ms: int | None = None
+        self.remarks: tuple[str, ...] = ()
 
     @classmethod
     def of_snapshot(cls, file: Readable, location: str, *, date_ms: int | None = None) -> Self:

@@ -1,6 +1,7 @@
 """Reads an archive through: replays all of its log, and compares the state with each snapshot."""
 
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import NamedTuple
 
 from quorate.archive.moments import Moment
@@ -48,7 +49,9 @@ def verify_archive(reader: ArchiveReader, *, since: Moment | None = None) -> Fin
     """
     snapshots = reader.archive.snapshots()
     findings = Findings(last_index=snapshots[-1].last if snapshots else 0)
-    earlier = [] if since is None else [each for each in snapshots if not since.is_before(each)]
+    earlier = (
+        [] if since is None else list(takewhile(lambda each: not since.is_before(each), snapshots))
+    )
     first = next((each for each in reversed(earlier) if _begin_with(reader, findings, each)), None)
     if first is None:
         _begin_with_first_entry(reader, findings)

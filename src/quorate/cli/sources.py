@@ -1,10 +1,8 @@
 """What commands read the past from: a backup file, an archive, or a stopped node's data."""
 
 import contextlib
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -13,16 +11,18 @@ import click
 from quorate.archive.archive import find_archive
 from quorate.archive.errors import DamageError, reading
 from quorate.archive.moments import LATEST, Moment, replay_moment
-from quorate.archive.names import milliseconds_of
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.failed_command import PAGE, describe_failure
+from quorate.cli.moment_text import describe_date, parse_moment
 from quorate.cli.progress_line import ProgressLine
+from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.replica.failures import ApplyError
 from quorate.runtime.background import map_ahead
+from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.local_file import open_local_file
 from quorate.runtime.stores.location import open_store
@@ -33,7 +33,7 @@ from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
 
 class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """An index, a date and time as in ISO 8601, or `@` and seconds since 1970."""
+    """An index or a time, in the forms of `moment_text`."""
 
     name = "time|index"
 
@@ -43,22 +43,10 @@ class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for
         param: click.Parameter | None,
         ctx: click.Context | None,
     ) -> Moment:
-        text = " ".join(str(value).upper().split())
-        if re.fullmatch(r"[1-9][0-9]{0,15}", text):
-            return Moment(index=int(text))
-        if seconds := re.fullmatch(r"@([0-9]{1,11})(?:\.([0-9]+))?", text):
-            return Moment(date_ms=int(seconds[1] + (seconds[2] or "").ljust(3, "0")[:3]))
         try:
-            # Without a zone, `astimezone` takes that of this machine.
-            date = datetime.fromisoformat(re.sub(r" ?(UTC|GMT)$", "Z", text)).astimezone()
-        except (ValueError, OverflowError):
-            self.fail(
-                f"{value!r} is no moment: write a time such as '2026-12-25 14:03:07' (local) or "
-                "2026-12-25T13:03:07Z, or the index of an entry, from 1 on",
-                param,
-                ctx,
-            )
-        return Moment(date_ms=milliseconds_of(date))
+            return parse_moment(str(value))
+        except ValueError as error:
+            self.fail(f"{value!r} is no moment: {error}", param, ctx)
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +132,32 @@ def cluster_id_of(source: Source) -> str:
 
 def replay_source(source: Source, moment: Moment | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
+    replay = _replay(source, moment)
+    show_moment(moment, replay.remarks)
+    if replay.date_ms is not None and replay.state.level > 1:
+        _warn_of_future_date(replay.date_ms)
+    return replay
+
+
+def show_moment(moment: Moment | None, remarks: tuple[str, ...] = ()) -> None:
+    """Says how a time was understood, and what is doubtful about it."""
+    if moment is not None and moment.date_ms is not None:
+        click.echo(f"quorate: the moment is {describe_date(moment.date_ms)}", err=True)
+    for text in remarks:
+        click.echo(f"quorate: {text}", err=True)
+
+
+def _warn_of_future_date(date_ms: int) -> None:
+    if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
+        click.echo(
+            f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "
+            "machine's clock, and so are the deadlines of its keys. If the clock is right, run "
+            "`quorate date` on the cluster, and on one that is restored from this state",
+            err=True,
+        )
+
+
+def _replay(source: Source, moment: Moment | None) -> Replay:
     if isinstance(source, BackupSource):
         replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
         if moment not in {None, Moment(index=replay.index)}:
@@ -153,12 +167,14 @@ def replay_source(source: Source, moment: Moment | None) -> Replay:
             )
         return replay
     if isinstance(source, NodeData):
-        replay = source.replay(moment or LATEST)
+        located, remarks = source.locate(moment or LATEST, clock_ms=wall_clock_ms())
+        replay = source.replay(located)
+        replay.remarks = remarks
         for text in (*source.damage, *doubts_about_log(source, replay.index)):
             click.echo(f"quorate: warning: {text}", err=True)
         return replay
     with showing_progress(source):
-        replay = replay_moment(source, moment or LATEST)
+        replay = replay_moment(source, moment or LATEST, clock_ms=wall_clock_ms())
     if moment is not None and moment.date_ms is not None and replay.state.level == 1:
         click.echo(
             "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "

@@ -23,8 +23,10 @@ from quorate.cli.sources import (
     doubts_about_log,
     open_source,
     replay_source,
+    show_moment,
     showing_progress,
 )
+from quorate.runtime.clock import wall_clock_ms
 
 
 @click.command()
@@ -55,7 +57,9 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
     problem = ""
     with open_source(source) as opened:
         if isinstance(opened, NodeData):
-            lines, problem = _verify_directory(opened, moment or LATEST, timeout_s)
+            located, remarks = opened.locate(moment or LATEST, clock_ms=wall_clock_ms())
+            lines, problem = _verify_directory(opened, located, timeout_s)
+            show_moment(moment, remarks)
         elif isinstance(opened, BackupSource) or moment is not None:
             replay = replay_source(opened, moment)
             kind = "backup" if isinstance(opened, BackupSource) else "archive"
@@ -64,6 +68,7 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
             lines = [f"{kind} of cluster {cluster_id_of(opened)}: {replay.position}"]
             lines += describe_state(replay)
         else:
+            show_moment(since)
             with showing_progress(opened):
                 findings = verify_archive(opened, since=since)
             lines, problem = list(_report(opened, findings)), _problem(opened, findings)

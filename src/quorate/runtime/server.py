@@ -34,10 +34,10 @@ from quorate.runtime.ask import AccessRefusedError
 from quorate.runtime.backup_worker import BackupWorker
 from quorate.runtime.client_protocol import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
+from quorate.runtime.clock_exchange import reading_clocks
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.clock_exchange import reading_clocks
 from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
     ACCESS_ADVICE,

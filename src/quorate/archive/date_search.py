@@ -1,0 +1,244 @@
+"""Finds a date in a log whose dates may have been wrong, have jumped, or were corrected.
+
+An *offset* is a date minus cluster time. By right clocks it never falls, since cluster time can
+stand still but not hurry. So if the cluster's offset at some moment exceeds that of any later
+reading of a clock, the cluster's date was ahead at that moment.
+"""
+
+from typing import NamedTuple
+
+from quorate.archive.clock_offset import ClockOffsets
+from quorate.archive.errors import NoSuchMomentError, reading
+from quorate.archive.names import format_date
+from quorate.archive.replay import Position
+from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.calendar import Calendar
+from quorate.replica.records import SectionHead
+from quorate.replica.replicated_state import calendar_after, decode_level, decode_section
+from quorate.storage.disk import Readable
+from quorate.storage.snapshot_file import read_sections
+
+START = SectionHead(last_applied=0, last_applied_term=0, time_ms=0)
+"""Stands for the state before the first entry."""
+
+
+def read_head(file: Readable, location: str) -> SectionHead:
+    """Reads the beginning of a snapshot, which `location` names in a `DamageError`."""
+    with reading(location):
+        return decode_section(next(read_sections(file, location), b"")).head
+
+
+class _Point(NamedTuple):
+    """An entry, with the offset of the archiving node's clock if that is known."""
+
+    index: int
+    time_ms: int
+    calendar: Calendar
+    clock_offset_ms: int | None = None
+
+    @property
+    def date_ms(self) -> int:
+        return self.time_ms + self.calendar.offset_ms
+
+    @property
+    def position(self) -> Position:
+        return Position(self.index, self.date_ms)
+
+
+class _Reading(NamedTuple):
+    """The offsets of the cluster's date and of a clock, at one index."""
+
+    index: int
+    offset_ms: int
+    clock_offset_ms: int
+    clock: str
+
+
+class _Crossing(NamedTuple):
+    """The date has passed the wanted one between two points; without `after`, since the last."""
+
+    before: _Point
+    after: _Point | None
+    is_jump: bool = False
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether no entry between the two can be missing."""
+        return self.after is not None and self.after.index == self.before.index + 1
+
+    def __str__(self) -> str:
+        return f"{'at' if self.is_whole else 'after'} {self.before.position}"
+
+
+class Found(NamedTuple):
+    """The last entry before a date, and remarks that begin with `warning:` or `note:`.
+
+    `index` is None if the log has no such entry, or has level 1 there. A replay up to the date then
+    gives the right state or the right refusal.
+    """
+
+    index: int | None
+    remarks: tuple[str, ...] = ()
+
+
+_ARCHIVER = "the clock of the archiving node"
+
+
+class DateSearch:
+    """Is shown the parts of a log that hold the date, all corrections, and the end of the log.
+
+    Args:
+        date_ms: the wanted date.
+
+    Attributes:
+        index: of the last entry that it was shown.
+    """
+
+    def __init__(self, date_ms: int) -> None:
+        self.index = 0
+        self._date_ms = date_ms
+        self._level = 1
+        self._last: _Point | None = None
+        self._crossings: list[_Crossing] = []
+        self._corrections: list[_Reading] = []
+        self._last_clocked: _Point | None = None
+
+    def begin_with(self, head: SectionHead) -> None:
+        """Skips to a snapshot; the log before it is of no interest."""
+        self._last = None
+        self.add_snapshot(head)
+
+    def add_snapshot(self, head: SectionHead) -> None:
+        """Goes on to a snapshot, over a gap if entries are missing."""
+        if self._last is None or head.last_applied > self.index:
+            self._level = head.level
+            self._add(_Point(head.last_applied, head.time_ms, head.calendar))
+
+    def add_entry(self, entry: Entry, clock_offsets: ClockOffsets) -> None:
+        """Goes on to the entry after `index`."""
+        calendar = Calendar() if self._last is None else self._last.calendar
+        calendar = calendar_after(calendar, entry, self._level)
+        if entry.kind is EntryKind.LEVEL:
+            self._level = decode_level(entry.data).level
+        self._add(_Point(entry.index, entry.time_ms, calendar, clock_offsets.get(entry.term)))
+
+    def _add(self, after: _Point) -> None:
+        self.index = after.index
+        if self._level == 1:
+            return
+        before, self._last = self._last, after
+        if after.clock_offset_ms is not None:
+            self._last_clocked = after
+        if before is None:
+            return
+        offset_ms = before.calendar.offset_ms
+        if after.calendar.corrected_index != before.calendar.corrected_index:
+            clock = f"the clocks at its correction with index {after.calendar.corrected_index}"
+            self._corrections.append(
+                _Reading(after.index, offset_ms, after.calendar.offset_ms, clock)
+            )
+        reached_ms = after.time_ms + offset_ms
+        if before.date_ms <= self._date_ms < max(reached_ms, after.date_ms):
+            is_jump = self._date_ms >= reached_ms and after.date_ms - reached_ms > TOLERANCE_MS
+            self._crossings.append(_Crossing(before, after, is_jump))
+
+    def conclude(self, source: str, *, clock_ms: int | None) -> Found:
+        """Returns where the date is.
+
+        Args:
+            source: names the log in errors.
+            clock_ms: what this machine's clock shows; None if that is not to count.
+
+        Raises:
+            NoSuchMomentError: the date does not stand for one state.
+        """
+        last, crossings = self._last, list(self._crossings)
+        if last is None:
+            return Found(None)
+        if last.date_ms <= self._date_ms <= max(clock_ms or 0, last.date_ms):
+            crossings.append(_Crossing(last, None))
+        # A jump to a wrong date has passed dates that the cluster has really had later.
+        real = [each for each in crossings if not (each.is_jump and self._error(each, clock_ms))]
+        wanted = format_date(self._date_ms)
+        if len(real) > 1:
+            raise NoSuchMomentError(
+                f"{source} has {wanted} {'twice' if len(real) == 2 else 'several times'}, because "
+                f"the cluster's date was set back: {' and '.join(map(str, real))}. Give an index "
+                "as --at"
+            )
+        if not crossings:
+            return Found(None)
+        crossing = (real or crossings)[-1]
+        if not real:
+            raise NoSuchMomentError(
+                f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
+                f"{self._error(crossing, clock_ms)}. Writes after the jump may be older than the "
+                f"moment: give an index as --at, such as {crossing.before.index}"
+            )
+        if crossing.is_whole:
+            return Found(crossing.before.index, self._remarks(crossing, clock_ms))
+        if len(crossings) == 1 and not last.calendar.corrected_index:
+            return Found(None)
+        if crossing.after is None and last.date_ms == self._date_ms:
+            return Found(last.index)
+        reason = f"it ends with {last.position}: leave out --at to take that"
+        if crossing.after is not None:
+            nearest = f"{crossing.before.position} and {crossing.after.position}"
+            reason = f"the nearest moments are {nearest}: give the index of one as --at"
+        raise NoSuchMomentError(f"{source} does not have {wanted}; {reason}")
+
+    def _remarks(self, crossing: _Crossing, clock_ms: int | None) -> tuple[str, ...]:
+        if error := self._error(crossing, clock_ms):
+            return (f"warning: this may not be the state at that time, because {error}",)
+        if crossing.is_jump:
+            jump = _describe_jump(crossing)
+            return (f"note: {jump}, as it does after an outage; this is the state before that",)
+        return ()
+
+    def _error(self, crossing: _Crossing, clock_ms: int | None) -> str:
+        """Says how the cluster's date was wrong there; empty if nothing shows that."""
+        before, after, is_jump = crossing
+        assert after is not None
+        offset_ms = (after if is_jump else before).calendar.offset_ms
+        for each in self._readings(after, clock_ms):
+            ahead_ms = offset_ms - each.clock_offset_ms
+            # A date that is behind later may have fallen behind in an outage since.
+            is_behind = ahead_ms < -TOLERANCE_MS and each.offset_ms == offset_ms
+            if ahead_ms > TOLERANCE_MS or is_behind:
+                return self._describe_error(ahead_ms, each.clock)
+        if is_jump and after.calendar.corrected_index == after.index:
+            ahead_ms = before.calendar.offset_ms - after.calendar.offset_ms
+            return self._describe_error(ahead_ms, "the clocks until that correction")
+        if before.clock_offset_ms is not None:
+            ahead_ms = before.calendar.offset_ms - before.clock_offset_ms
+            if abs(ahead_ms) > TOLERANCE_MS:
+                return self._describe_error(ahead_ms, _ARCHIVER)
+        return ""
+
+    def _readings(self, first: _Point, clock_ms: int | None) -> list[_Reading]:
+        """Returns the readings of clocks from a point on, the nearest first."""
+        readings = [each for each in self._corrections if each.index >= first.index]
+        readings += [
+            _Reading(point.index, point.calendar.offset_ms, point.clock_offset_ms, _ARCHIVER)
+            for point in (first, self._last_clocked)
+            if point is not None
+            and point.clock_offset_ms is not None
+            and point.index >= first.index
+        ]
+        last = self._last
+        if last is not None and clock_ms is not None and clock_ms < last.date_ms:
+            offsets_ms = (last.calendar.offset_ms, clock_ms - last.time_ms)
+            readings.append(_Reading(last.index + 1, *offsets_ms, "this machine's clock"))
+        return sorted(readings)
+
+    def _describe_error(self, ahead_ms: int, clock: str) -> str:
+        return (
+            f"the cluster's date was {describe_difference(ahead_ms)} {clock}. By the cluster's "
+            f"date, the moment was then about {format_date(self._date_ms + ahead_ms)}"
+        )
+
+
+def _describe_jump(crossing: _Crossing) -> str:
+    assert crossing.after is not None
+    return f"the date jumped from {crossing.before.position} to {crossing.after.position}"
