@@ -38,6 +38,7 @@ nav:
       - Users and permissions: users.md
       - Members and failures: membership.md
       - Replicas that differ: replicas.md
+      - The date and the clocks: date.md
       - Upgrades: upgrade.md
       - Backup and restore: backup.md
       - Disaster recovery: disaster.md

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from quorate.archive.archive import find_archive
-from quorate.archive.errors import DamageError, reading
+from quorate.archive.errors import DamageError, NoSuchMomentError, reading
 from quorate.archive.moments import LATEST, Moment, replay_moment
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
@@ -132,7 +132,13 @@ def cluster_id_of(source: Source) -> str:
 
 def replay_source(source: Source, moment: Moment | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
-    replay = _replay(source, moment)
+    try:
+        replay = _replay(source, moment)
+    except NoSuchMomentError as error:
+        if moment is None or moment.date_ms is None:
+            raise
+        understood = describe_date(moment.date_ms)
+        raise NoSuchMomentError(f"{error}. The moment was read as {understood}") from error
     show_moment(moment, replay.remarks)
     if replay.date_ms is not None and replay.state.level > 1:
         _warn_of_future_date(replay.date_ms)
