@@ -158,7 +158,9 @@ def test_the_status_of_each_node(cluster):
             "data_bytes": 124,
             "max_memory": 0,
             "is_replaying": False,
-            "clock_ms": 0,
+            "date_ms": server.date_ms if server is cluster.leader else None,
+"clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
+"clock_ms": 0,
             "obstacle": "",
             "comparison": {
                 "replies_index": 0,  # these nodes announce no feature

@@ -5,6 +5,7 @@ stand still but not hurry. So if the cluster's offset at some moment exceeds tha
 reading of a clock, the cluster's date was ahead at that moment.
 """
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.archive.clock_offset import ClockOffsets
@@ -29,7 +30,8 @@ def read_head(file: Readable, location: str) -> SectionHead:
         return decode_section(next(read_sections(file, location), b"")).head
 
 
-class _Point(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _Point:
     """An entry, with the offset of the archiving node's clock if that is known."""
 
     index: int
@@ -46,7 +48,8 @@ class _Point(NamedTuple):
         return Position(self.index, self.date_ms)
 
 
-class _Reading(NamedTuple):
+@dataclass(frozen=True, slots=True, order=True)
+class _Reading:
     """The offsets of the cluster's date and of a clock, at one index."""
 
     index: int
@@ -71,7 +74,8 @@ class _Crossing(NamedTuple):
         return f"{'at' if self.is_whole else 'after'} {self.before.position}"
 
 
-class Found(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Found:
     """The last entry before a date, and remarks that begin with `warning:` or `note:`.
 
     `index` is None if the log has no such entry, or has level 1 there. A replay up to the date then
@@ -170,7 +174,8 @@ class DateSearch:
         if not crossings:
             return Found(None)
         crossing = (real or crossings)[-1]
-        if not real:
+        # One node's clock is too little for a refusal.
+        if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
             raise NoSuchMomentError(
                 f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
                 f"{self._error(crossing, clock_ms)}. Writes after the jump may be older than the "
@@ -187,6 +192,11 @@ class DateSearch:
             nearest = f"{crossing.before.position} and {crossing.after.position}"
             reason = f"the nearest moments are {nearest}: give the index of one as --at"
         raise NoSuchMomentError(f"{source} does not have {wanted}; {reason}")
+
+    def _is_in_future(self, clock_ms: int | None) -> bool:
+        """Whether the log ends later than this machine's clock shows."""
+        last = self._last
+        return last is not None and clock_ms is not None and last.date_ms > clock_ms + TOLERANCE_MS
 
     def _remarks(self, crossing: _Crossing, clock_ms: int | None) -> tuple[str, ...]:
         if error := self._error(crossing, clock_ms):
@@ -227,7 +237,7 @@ class DateSearch:
             and point.index >= first.index
         ]
         last = self._last
-        if last is not None and clock_ms is not None and clock_ms < last.date_ms:
+        if last is not None and clock_ms is not None and self._is_in_future(clock_ms):
             offsets_ms = (last.calendar.offset_ms, clock_ms - last.time_ms)
             readings.append(_Reading(last.index + 1, *offsets_ms, "this machine's clock"))
         return sorted(readings)

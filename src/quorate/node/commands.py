@@ -242,7 +242,13 @@ INTERNAL_READS = {
 }
 """What executes these commands, and stands for them in permissions."""
 
-_PASSED_ON = {"quorate.compare", "quorate.date", "quorate.level", "quorate.member", "quorate.status"}
+_PASSED_ON = {
+    "quorate.compare",
+    "quorate.date",
+    "quorate.level",
+    "quorate.member",
+    "quorate.status",
+}
 _MAX_NUMBER = 2**63 - 1
 _ENDS_EARLY = "QUORATE.EXEC ends in the middle of a command"
 _PART_CALLS = 512

@@ -138,10 +138,9 @@ class LocalCommands:
     def _about_the_cluster(
         self, name: str, arguments: Arguments, connection: Connection, connections: int, now: int
     ) -> Reply:
-        leader_address = self._overview.leader_address
         match name:
             case "quorate.leader":
-                return leader_address
+                return self._overview.leader_address
             case "quorate.servers":
                 return self._overview.servers
             case "quorate.cluster":
@@ -153,6 +152,19 @@ class LocalCommands:
                 return self._server.metrics(self._look(connections))
             case "quorate.snapshot":
                 return self._server.snapshot(self._look(connections).status)
+            case _:
+                return self._order(name, arguments, now)
+
+    def _order(self, name: str, arguments: Arguments, now: int) -> Reply:
+        leader_address = self._overview.leader_address
+        match name:
+            case "quorate.date":
+                order = self._overview.stamps.checked(arguments)
+                if len(order) != 3 or order[1].upper() != b"CORRECT":
+                    raise CommandError("syntax error")
+                by_ms = parse_integer(order[2])
+                is_corrected = self._level.dates.correct(by_ms, now, leader_address=leader_address)
+                return OK if is_corrected else SimpleString("The date agrees with the clocks")
             case "quorate.acknowledge":
                 return int(self._overview.acknowledge(arguments[1].decode(errors="replace")))
             case "quorate.compare":
@@ -166,14 +178,6 @@ class LocalCommands:
                 is_quarantined = self._overview.quarantine is not None
                 self._overview.healing.order(arguments[2:], is_quarantined=is_quarantined)
                 return OK
-            case "quorate.date":
-                if len(self._overview.stamps.checked(arguments)) != 3:
-                    raise CommandError("wrong number of arguments for 'quorate.date' command")
-                if arguments[1].upper() != b"CORRECT":
-                    raise CommandError("syntax error")
-                by_ms = parse_integer(arguments[2])
-                is_corrected = self._level.dates.correct(by_ms, now, leader_address=leader_address)
-                return OK if is_corrected else SimpleString("The date agrees with the clocks")
             case "quorate.member":
                 order = self._overview.stamps.checked(arguments)
                 self._members.execute(order, now, leader_address=leader_address)

@@ -18,8 +18,8 @@ from quorate.codec.batch import Operation, operation_bytes
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
-from quorate.raft.messages import PeerMessage, ReplicaReport
 from quorate.raft.entry import Entry, EntryKind, encode_date
+from quorate.raft.messages import PeerMessage, ReplicaReport
 from quorate.raft.ready import ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata

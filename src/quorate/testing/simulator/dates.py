@@ -4,6 +4,8 @@ A key is gone from the first entry on that is dated at or after its deadline. So
 servers have applied tell exactly which keys a read may show. The date itself has to be right after
 each election, because the servers keep the time, and after an outage, because their clocks agree.
 If some clocks lie, an outage can make the date fall behind. Nothing can bring it ahead.
+
+All that holds for the stored date (`replica.calendar`), which a correction must not move.
 """
 
 from collections.abc import Sequence
@@ -138,7 +140,7 @@ class Dates:
         ]
 
     def _applied(self, node: Node) -> None:
-        self._last_applied, self._applied_ms = node.state.last_applied, node.state.date_ms
+        self._last_applied, self._applied_ms = node.state.last_applied, _applied_date(node)
         ahead_ms = self._applied_ms - self._true_ms
         if ahead_ms > self.spread_ms + _INACCURACY_MS:
             raise InvariantError(f"the date of entry {self._last_applied} is {ahead_ms} ms ahead")
@@ -241,7 +243,11 @@ def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
 
 def _offset_ms(node: Node) -> int:
     """Returns what the date is ahead of cluster time."""
-    return node.state.date_ms - node.state.time_ms
+    return node.state.calendar.stored_offset_ms
+
+
+def _applied_date(node: Node) -> int:
+    return node.state.time_ms + _offset_ms(node)
 
 
 def _date_by(server: SimulatedServer, leader: Node) -> int:
@@ -252,5 +258,5 @@ def _last_date(node: Node) -> int:
     """Returns the date of the last entry of a server's log, committed or not."""
     raft = node.raft
     if raft.last_index == raft.log_start.index:
-        return node.state.date_ms
+        return _applied_date(node)
     return raft.entry_at(raft.last_index).time_ms + _offset_ms(node)

@@ -516,7 +516,7 @@ class World:
         if problem:
             return problem
         if self._upgrade is not None and not self._upgrade.is_complete:
-            return "the level of the cluster is not raised"
+            return "the level of the cluster is not raised, or its date is not corrected"
         applied: set[int] = set()
         max_raft_state = self._server_settings.node.snapshots.max_raft_state
         for server in members:
