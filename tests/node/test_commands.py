@@ -124,7 +124,14 @@ def test_every_command_is_tested():
     below = {"HELLO", "ONCE", "QUIT", "QUORATE.SESSION"}
     in_test_status = {"INFO", "QUORATE.LEADER", "QUORATE.STATUS"}
     # In the modules on levels, members, server commands, servers, snapshots, transactions.
-    elsewhere = {"QUORATE.DATE", "DEBUG", "QUORATE.LEVEL", "QUORATE.SNAPSHOT", "QUORATE.MEMBER", "QUORATE.SERVERS"}
+    elsewhere = {
+        "QUORATE.DATE",
+        "DEBUG",
+        "QUORATE.LEVEL",
+        "QUORATE.SNAPSHOT",
+        "QUORATE.MEMBER",
+        "QUORATE.SERVERS",
+    }
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK", "QUORATE.BACKUP"}
     elsewhere |= {"QUORATE.BATCH", "QUORATE.CLUSTER", "QUORATE.OPEN", "QUORATE.WATCH"}
     elsewhere |= {"QUORATE.ACKNOWLEDGE", "QUORATE.BUSY", "QUORATE.COMPARE"}

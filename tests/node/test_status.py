@@ -159,8 +159,8 @@ def test_the_status_of_each_node(cluster):
             "max_memory": 0,
             "is_replaying": False,
             "date_ms": server.date_ms if server is cluster.leader else None,
-"clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
-"clock_ms": 0,
+            "clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
+            "clock_ms": 0,
             "obstacle": "",
             "comparison": {
                 "replies_index": 0,  # these nodes announce no feature
