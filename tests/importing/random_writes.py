@@ -43,7 +43,8 @@ _KINDS = "slehzgp"
 
 
 class RandomWrites:
-    def __init__(self, client, seed):
+    def __init__(self, client, seed, without=()):
+        self._common = [words for words in _COMMON if not set(words) & set(without)]
         self._client = client
         self._rng = random.Random(seed)
 
@@ -51,7 +52,7 @@ class RandomWrites:
         """Executes about this many commands."""
         rng = self._rng
         for _ in range(count // 25):
-            commands = [self._command(_COMMON) for _ in range(25)]
+            commands = [self._command(self._common) for _ in range(25)]
             commands[5:10] = [["MULTI"], *commands[5:10], ["EXEC"]]
             if rng.random() < 0.05:
                 commands.append(self._command(_RARE))

@@ -223,6 +223,7 @@ def test_replace_keeps_other_keys_apart_from_the_changes(source, target):
 
 
 def test_replica_is_a_source(source, target):
+    source.must("CONFIG", "SET", "repl-ping-replica-period", 1)
     source.must("SELECT", 3)
     with running_source("--replicaof", "127.0.0.1", source.port) as replica:
         eventually(lambda: replica.info("master_link_status") == "up", "the replica follows")

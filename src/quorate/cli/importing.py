@@ -2,10 +2,11 @@
 
 import contextlib
 import os
+import stat
 import sys
 import tempfile
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -17,7 +18,7 @@ from quorate.cli.import_console import ImportConsole
 from quorate.cli.import_source import Server, parse_source
 from quorate.cli.parameters import Directory, Seconds, Size
 from quorate.runtime.access import Access, client_context, read_password
-from quorate.runtime.importing.files import import_file
+from quorate.runtime.importing.files import FileImport
 from quorate.runtime.importing.live import LiveImport
 from quorate.runtime.importing.reports import ImportFailedError, Omissions, counted
 from quorate.runtime.importing.source import Source
@@ -44,6 +45,11 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     is_flag=True,
     help="Name and skip what the cluster cannot take, such as streams, instead of ending.",
 )
+@click.option(
+    "--single-file",
+    is_flag=True,
+    help="Import only this file, even if it is one of several append-only files.",
+)
 @click.option("--source-user", metavar="NAME", help="The user of the source.")
 @click.option(
     "--source-password-file",
@@ -65,7 +71,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option(
     "--spool-dir",
     type=Directory(),
-    help="Where the snapshot and the changes wait; by default the temporary folder.",
+    help="Where the snapshot, changes and deadlines wait; by default the temporary folder.",
 )
 @click.option(
     "--spool-limit",
@@ -81,17 +87,21 @@ def import_(
     *,
     replace: bool,
     skip_unsupported: bool,
+    single_file: bool,
     **of_server: Any,  # noqa: ANN401 - the options for a running source
 ) -> None:
     """Move the data of a Redis, a Valkey or a file into a cluster.
 
-    SOURCE is redis://HOST:PORT, rediss://HOST:PORT, an .rdb file, a file of `quorate export`, or -
-    for standard input. A running source goes on serving: its changes are followed until the switch.
+    SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
+    files, an .rdb file, a file of `quorate export`, or - for standard input. A running source goes
+    on serving: its changes are followed until the switch.
     """
     try:
         server = parse_source(source)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="SOURCE") from None
+    if single_file and (server is not None or os.path.isdir(source)):  # noqa: PTH112 - never raises
+        raise click.UsageError("--single-file needs a file as SOURCE")
     name = "standard input" if source == "-" else source if server is None else server.address
     console = ImportConsole(is_live=server is not None)
     omissions = Omissions(console, are_allowed=skip_unsupported)
@@ -102,10 +112,17 @@ def import_(
         stack.callback(console.erase_progress)
         try:
             if server is None:
+                directory = of_server.pop("spool_dir")
                 _refuse_options(list(of_server))
-                file = stack.enter_context(_open(source))
+                _check_readable(source)
                 _check_cluster(target, replace=replace)
-                import_file(file, target, omissions, console, replaces=replace)
+                files = FileImport(
+                    target, omissions, console, directory, replaces=replace, is_single=single_file
+                )
+                if source == "-":
+                    files.of_stream(sys.stdin.buffer)
+                else:
+                    files.of_path(Path(source))
             else:
                 redis = stack.enter_context(contextlib.closing(_source_of(server, of_server)))
                 redis.connect()
@@ -133,13 +150,14 @@ def _refuse_options(names: list[str]) -> None:
             raise click.UsageError(f"{option} is for a running source, and SOURCE is a file")
 
 
-def _open(path: str) -> IO[bytes]:
+def _check_readable(path: str) -> None:
     if path == "-":
         if sys.stdin is None or sys.stdin.isatty():
             raise click.UsageError("SOURCE is -, but nothing is piped into standard input")
-        return sys.stdin.buffer
+        return
     try:
-        return Path(path).open("rb")
+        if stat.S_ISREG(Path(path).stat().st_mode):  # a named pipe can be opened only once
+            Path(path).open("rb").close()
     except OSError as error:
         raise CommandFailure(
             f"cannot read {path}: {cause_of(error)}. Give a file, or redis://HOST:PORT",

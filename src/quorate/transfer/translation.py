@@ -9,6 +9,7 @@ one. Conditions are removed here: they were met, and a cluster has other deadlin
 
 from quorate.kv.access import WRITE
 from quorate.kv.data_commands import DATA_COMMANDS
+from quorate.kv.keyspace import DATABASES
 from quorate.transfer.loading import Words, expire_fields
 
 Key = tuple[int, bytes]
@@ -78,6 +79,16 @@ def translate(words: Words) -> list[Words] | None:
 
 def _without_conditions(options: Words) -> Words:
     return [word for word in map(bytes.upper, options) if word not in _CONDITIONS]
+
+
+def check_swap(one: int, other: int) -> str | None:
+    """Returns why a cluster cannot follow a `SWAPDB`; None if it can."""
+    if (one < DATABASES) == (other < DATABASES):
+        return None
+    return (
+        f"the source has swapped a database with one above {DATABASES - 1}, which Quorate does not "
+        "have"
+    )
 
 
 def keys_of(database: int, words: Words) -> tuple[list[Key], list[Key]] | None:

@@ -3,4 +3,5 @@
 A file is read twice: `loader.check` reads it to its end, and `Loader` writes it. A running Redis
 sends such a file to `ReplicaLink`, and then its changes, which `Mirror` applies. `Follower`
 fetches the keys for which that is not possible, and `Switch` decides when both sides are equal.
+Append-only files are in `aof`.
 """

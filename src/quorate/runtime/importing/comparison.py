@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from quorate.kv.keyspace import DATABASES
 from quorate.runtime.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
+from quorate.runtime.importing.ledger import KeySet
 from quorate.runtime.importing.reports import Console, ImportFailedError, counted
 from quorate.runtime.importing.source import Source
 from quorate.runtime.importing.target import Target
@@ -47,6 +48,15 @@ def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
             yield names
         if cursor == b"0":
             return
+
+
+def note_keys(target: Target, keys: KeySet, console: Console) -> None:
+    """Adds all keys of the cluster to a set."""
+    for database in range(DATABASES):
+        for names in scan(target, database):
+            for name in names:
+                keys.add((database, name))
+            console.show_progress("listing the keys of the cluster")
 
 
 def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:

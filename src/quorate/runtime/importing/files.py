@@ -1,14 +1,21 @@
-"""Imports an RDB or JSON Lines file, with or without gzip."""
+"""Imports files: RDB or JSON Lines, with or without gzip, or the append-only files of a Redis."""
 
 import gzip
 import io
+import os
 import time
 import zlib
 from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import chain, islice
+from pathlib import Path
 from typing import IO, Any
 
+from quorate.runtime.importing import neighbours
+from quorate.runtime.importing.aof.layout import PART_ADVICE, is_manifest, locate
+from quorate.runtime.importing.aof.whole import import_append_only
 from quorate.runtime.importing.loader import RECORDS_PER_REPORT, Loader, check, load_code
-from quorate.runtime.importing.reports import Console, Omissions, counted, named
+from quorate.runtime.importing.reports import Console, Omissions, counted, named, what_was_imported
 from quorate.runtime.importing.target import Target
 from quorate.transfer import json_lines, rdb
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, SourceError
@@ -16,9 +23,14 @@ from quorate.transfer.translation import Key
 
 _HEAD_BYTES = 512
 _GZIP = b"\x1f\x8b"
-_RDB = (b"REDIS", b"VALKEY")
+_IS_RDB = b"is-rdb"
+"""Is added to the auxiliary fields, of which old files have none."""
 _TAR_MARK = slice(257, 262)
-_AOF_ADVICE = "let Redis write an .rdb file with BGSAVE, or import from the running server"
+_AOF_ADVICE = "give the path of the file or of its folder, without a pipe or gzip"
+
+
+class _AppendOnlyError(SourceError):
+    """The data has commands, which can only be read from a plain file."""
 
 
 class _Rewound(io.RawIOBase):
@@ -42,8 +54,15 @@ def _with_head(stream: IO[bytes] | gzip.GzipFile) -> tuple[bytes, IO[bytes]]:
     return head, io.BufferedReader(_Rewound(head, stream))
 
 
-def records_in(file: IO[bytes]) -> Iterator[Record]:
+def records_in(
+    file: IO[bytes], auxiliary: dict[bytes, bytes], *, takes_base: bool
+) -> Iterator[Record]:
     """Yields the records of a file, whose kind is told by its content.
+
+    Args:
+        file: is read to its end.
+        auxiliary: gets the auxiliary fields of RDB data.
+        takes_base: whether it may be the base file of an append-only Redis.
 
     Raises:
         SourceError: it is damaged, or of another kind.
@@ -52,13 +71,21 @@ def records_in(file: IO[bytes]) -> Iterator[Record]:
         head, stream = _with_head(file)
         if head.startswith(_GZIP):
             head, stream = _with_head(gzip.GzipFile(fileobj=stream))
-        if head.startswith(_RDB):
-            yield from rdb.read_records(stream)
+        if head.startswith(rdb.SIGNATURES):
+            auxiliary[_IS_RDB] = b""
+            records = rdb.read_records(stream, auxiliary)
+            first = list(islice(records, 1))  # the auxiliary fields stand before it
+            if auxiliary.get(b"aof-base", b"0") != b"0" and not takes_base:
+                raise SourceError(
+                    "it is the base file of an append-only Redis, and lacks the writes since the "
+                    f"last rewrite: {PART_ADVICE}"
+                )
+            yield from chain(first, records)
             _check_end(stream)
         elif head[_TAR_MARK] == b"ustar" and b"\0" in head:
             raise SourceError("it is a tar file: for a backup of Quorate, use `quorate restore`")
         elif head.startswith((b"*", b"#TS:")):
-            raise SourceError(f"it is an append-only file: {_AOF_ADVICE}")
+            raise _AppendOnlyError(f"it is an append-only file: {_AOF_ADVICE}")
         else:
             yield from json_lines.read_records(stream)
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
@@ -70,23 +97,100 @@ def _check_end(stream: IO[bytes]) -> None:
     rest = stream.read(_HEAD_BYTES)
     is_mark = len(rest) == 40 and rest.isalnum()  # `redis-cli --rdb -` leaves it
     if rest and not is_mark:
-        raise SourceError(f"more follows its RDB data, as in an append-only file: {_AOF_ADVICE}")
+        raise _AppendOnlyError(
+            f"more follows its RDB data, as in an append-only file: {_AOF_ADVICE}"
+        )
 
 
-def import_file(
-    file: IO[bytes], target: Target, omissions: Omissions, console: Console, *, replaces: bool
-) -> None:
-    """Writes a file into the cluster; after a check of all of it, unless it is a pipe.
+@dataclass(frozen=True)
+class FileImport:
+    """One import of files. Its methods raise `ImportFailedError` and `SourceError`.
 
-    Raises:
-        ImportFailedError: the cluster does not take it.
-        SourceError: it is damaged, or of another kind.
+    Attributes:
+        target: the cluster.
+        omissions: takes what the cluster does not.
+        console: of the operator.
+        directory: for temporary files; None for the usual folder.
+        replaces: whether keys and libraries of the cluster may be replaced.
+        is_single: whether a file is taken alone, even if it belongs to others.
     """
-    begun, of_all = time.monotonic(), ""
-    if file.seekable():
-        start = file.tell()
-        of_all = f" of {check(records_in(file), target, omissions, console):,}"
-        file.seek(start)
+
+    target: Target
+    omissions: Omissions
+    console: Console
+    directory: Path | None
+    replaces: bool
+    is_single: bool
+
+    def of_path(self, path: Path) -> None:
+        """Imports a file with all that belongs to it, or the data in a folder."""
+        located = path if self.is_single else locate(path)
+        if is_manifest(located):
+            auxiliary = self._append_only(located)
+        else:
+            if located != path:
+                self.console.say(f"importing {located}")
+            with located.open("rb") as file:
+                try:
+                    auxiliary = self._records(file)
+                except _AppendOnlyError:
+                    if not file.seekable() or os.pread(file.fileno(), len(_GZIP), 0) == _GZIP:
+                        raise
+                    auxiliary = self._append_only(located)
+                else:
+                    if auxiliary is not None and located.suffix != ".aof" and not self.is_single:
+                        neighbours.warn_of_newer_append_only(located, auxiliary, self.console)
+        if auxiliary is not None:
+            neighbours.warn_of_other_shards(located, auxiliary, self.console)
+
+    def of_stream(self, file: IO[bytes]) -> None:
+        """Imports standard input."""
+        neighbours.warn_of_other_shards(None, self._records(file) or {}, self.console)
+
+    def _append_only(self, located: Path) -> dict[bytes, bytes] | None:
+        auxiliary = import_append_only(
+            located,
+            self.target,
+            self.omissions,
+            self.console,
+            directory=self.directory,
+            replaces=self.replaces,
+        )
+        neighbours.tell_of_newer_dump(located, self.console)
+        return auxiliary
+
+    def _records(self, file: IO[bytes]) -> dict[bytes, bytes] | None:
+        """Writes a file; after a check of all of it, unless it is a pipe.
+
+        Returns:
+            The auxiliary fields of RDB data; None for JSON Lines.
+        """
+        begun, of_all = time.monotonic(), ""
+        auxiliary: dict[bytes, bytes] = {}
+        if file.seekable():
+            start = file.tell()
+            records = records_in(file, auxiliary, takes_base=self.is_single)
+            of_all = f" of {check(records, self.target, self.omissions, self.console):,}"
+            file.seek(start)
+        records = records_in(file, auxiliary, takes_base=self.is_single)
+        imported, expired = _write(
+            records, of_all, self.target, self.omissions, self.console, replaces=self.replaces
+        )
+        left_out = f"; {counted(expired, 'key')} had expired" if expired else ""
+        self.console.say(f"imported {imported} in {time.monotonic() - begun:.1f} s{left_out}")
+        return auxiliary if _IS_RDB in auxiliary else None
+
+
+def _write(
+    records: Iterator[Record],
+    of_all: str,
+    target: Target,
+    omissions: Omissions,
+    console: Console,
+    *,
+    replaces: bool,
+) -> tuple[str, int]:
+    """Returns what was imported, and the number of keys that had expired."""
     keys = expired = libraries = scripts = 0
 
     def skip(key: Key, reason: str) -> None:
@@ -97,7 +201,7 @@ def import_file(
     now_ms = target.time_ms()
     # Also without `replaces`: of two lines with one key, the later one holds.
     loader = Loader(target, skip, may_exist=True)
-    for number, record in enumerate(records_in(file)):
+    for number, record in enumerate(records):
         if number % RECORDS_PER_REPORT == 0:
             console.show_progress(f"loading: {keys + expired:,}{of_all} keys")
         if not isinstance(record, KeyRecord):
@@ -113,8 +217,4 @@ def import_file(
             keys += record.is_first
             loader.add(record)
     loader.flush()
-    parts = [counted(keys, "key")]
-    parts += [f"{libraries:,} {'library' if libraries == 1 else 'libraries'}"] * (libraries > 0)
-    parts += [counted(scripts, "script")] * (scripts > 0)
-    left_out = f"; {counted(expired, 'key')} had expired" if expired else ""
-    console.say(f"imported {', '.join(parts)} in {time.monotonic() - begun:.1f} s{left_out}")
+    return what_was_imported(keys, libraries, scripts), expired

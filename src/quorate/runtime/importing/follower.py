@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from quorate.kv.keyspace import DATABASES
-from quorate.runtime.importing.comparison import scan
+from quorate.runtime.importing.comparison import note_keys
 from quorate.runtime.importing.loader import RECORDS_PER_REPORT, Loader, load_code
 from quorate.runtime.importing.mirror import Mirror
 from quorate.runtime.importing.replica_link import ReplicaLink
@@ -73,7 +73,7 @@ class Follower:
         """Writes the snapshot, which has this number of keys."""
         mirror, done = self._mirror, 0
         if self._replaces:
-            self._note_foreign_keys()
+            note_keys(self._target, mirror.foreign, self._console)
         loader = Loader(self._target, self._skip, mirror.deadlines.hold, may_exist=self._replaces)
         for number, record in enumerate(records, 1):
             if isinstance(record, KeyRecord):
@@ -92,13 +92,6 @@ class Follower:
                 mirror.deadlines.advance()
         loader.flush()
         mirror.deadlines.advance()
-
-    def _note_foreign_keys(self) -> None:
-        for database in range(DATABASES):
-            for names in scan(self._target, database):
-                for name in names:
-                    self._mirror.foreign.add((database, name))
-                self._console.show_progress("listing the keys of the cluster")
 
     def _skip(self, key: Key, reason: str) -> None:
         if self._mirror.skipped.add(key):

@@ -5,6 +5,8 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
+from quorate.runtime.importing.reports import ImportFailedError
+from quorate.runtime.system_errors import cause_of
 from quorate.transfer.translation import Key
 
 CACHE_KIB = 16 * 1024
@@ -18,6 +20,13 @@ def open_ledger(directory: Path) -> sqlite3.Connection:
             ledger.execute(f"PRAGMA {setting}")
         ledger.execute("BEGIN EXCLUSIVE")  # never committed: pages are written as the cache fills
     return ledger
+
+
+def temporary_files_failed(directory: Path, error: Exception) -> ImportFailedError:
+    cause = cause_of(error) if isinstance(error, OSError) else str(error)
+    return ImportFailedError(
+        f"cannot keep temporary files in {directory}: {cause}; give another --spool-dir"
+    )
 
 
 class Table:

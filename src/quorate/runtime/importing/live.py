@@ -9,7 +9,7 @@ from typing import IO
 
 from quorate.runtime.importing.clocks import warn_if_clocks_differ
 from quorate.runtime.importing.follower import Follower
-from quorate.runtime.importing.ledger import open_ledger
+from quorate.runtime.importing.ledger import open_ledger, temporary_files_failed
 from quorate.runtime.importing.loader import check
 from quorate.runtime.importing.mirror import Mirror
 from quorate.runtime.importing.replica_link import ReplicaLink
@@ -18,7 +18,8 @@ from quorate.runtime.importing.source import Source
 from quorate.runtime.importing.spool import Spool
 from quorate.runtime.importing.switch import Switch, SwitchPlan
 from quorate.runtime.importing.target import ClusterLostError, Target
-from quorate.runtime.system_errors import cause_of
+from quorate.runtime.importing.unsent import UnsentChanges
+from quorate.runtime.importing.watch import SourceWatch
 from quorate.transfer.rdb import read_records
 from quorate.transfer.replication import ChangeParser
 
@@ -72,11 +73,7 @@ class LiveImport:
             ):
                 self._move(snapshot, stack)
         except (OSError, sqlite3.OperationalError) as error:
-            cause = cause_of(error) if isinstance(error, OSError) else str(error)
-            raise ImportFailedError(
-                f"cannot keep temporary files in {self._directory}: {cause}; give another "
-                "--spool-dir"
-            ) from None
+            raise temporary_files_failed(self._directory, error) from None
 
     def _check_source(self) -> None:
         source = self._source
@@ -94,6 +91,11 @@ class LiveImport:
                 )
             source.pause_writes(0)  # a refusal should not wait for the switch
         warn_if_clocks_differ(source, self._target, self._console)
+        if "min_slaves_good_slaves" in source.info(b"replication") and not source.is_replica:
+            self._console.warn(
+                "the source counts the import as a replica for its min-replicas-to-write: raise "
+                "that by one until the import ends"
+            )
         role = ", a replica," if source.is_replica else ""
         self._console.say(f"importing {source.name}{role} from {source.address}")
 
@@ -101,7 +103,10 @@ class LiveImport:
         source, target, console = self._source, self._target, self._console
         ledger = stack.enter_context(contextlib.closing(open_ledger(self._directory)))
         spool = stack.enter_context(contextlib.closing(Spool(self._directory, self._spool_limit)))
-        link = ReplicaLink(source.address, source.access, spool)
+        watch = stack.enter_context(contextlib.closing(SourceWatch(source.address, source.access)))
+        watch.start(source)
+        unsent = UnsentChanges(source, target, console)
+        link = ReplicaLink(source.address, source.access, spool, watch, source.position().offset)
         stack.callback(link.close)
 
         begun = time.monotonic()
@@ -124,7 +129,7 @@ class LiveImport:
             console,
             replaces=self._replaces,
         )
-        switch = Switch(source, target, follower, mirror, self._plan, console)
+        switch = Switch(source, target, follower, mirror, watch, unsent, self._plan, console)
         self.holds_deadlines = True
         try:
             begun = time.monotonic()

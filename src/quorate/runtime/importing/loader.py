@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from quorate.kv.keyspace import DATABASES
 from quorate.ordered.runs import MAX_RUN_COMMANDS
 from quorate.runtime.importing.reports import Console, Omissions, counted, named, quoted
+from quorate.runtime.importing.sizes import Sizes
 from quorate.runtime.importing.target import Target, check_fatal
 from quorate.transfer.loading import Words, commands_for, longest_member, obstacle_of
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
@@ -48,14 +49,10 @@ def check(records: Iterable[Record], target: Target, omissions: Omissions, conso
     if first is not None:
         others = f", like {counted(obstacles - 1, 'other')}," if obstacles > 1 else ""
         omissions.omit(f"{named(first[0])}{others}", first[1])
-    # A node checks the sizes in a read as in a write, and has no command that tells its limits.
-    for key, probe in (
-        (with_longest_name, [b"EXISTS", with_longest_name[1]]),
-        (with_longest_member, [b"SISMEMBER", with_longest_member[1], longest]),
-    ):
-        (reply,) = target.read(key[0], [probe])
-        if "exceeds maximum" in str(reply):
-            omissions.omit(named(key), str(reply))
+    sizes = Sizes(target)
+    for key, member in ((with_longest_name, b""), (with_longest_member, longest)):
+        if (refusal := sizes.refusal(key[1], member)) is not None:
+            omissions.omit(named(key), refusal)
     return keys
 
 

@@ -42,6 +42,7 @@ class Mirror:
         deadlines: of all keys.
         are_libraries_stale: whether the source has changed its libraries.
         writes: how many commands came from clients of the source, and not from its expiry.
+        bitfields: how many of them were `BITFIELD`.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class Mirror:
         self.hidden = KeySet(ledger, "hidden")
         self.deadlines = Deadlines(ledger, target, self.stale, console)
         self.are_libraries_stale = False
-        self.writes = 0
+        self.writes = self.bitfields = 0
         self._source = source
         self._target = target
         self._omissions = omissions
@@ -97,6 +98,7 @@ class Mirror:
         if name in translation.WITHOUT_EFFECT:
             return []
         self.writes += self.is_write(database, words, source_time_ms)
+        self.bitfields += name == b"BITFIELD"
         if name in translation.ON_DATABASES:
             self._change_databases(database, words)
             return []
@@ -199,11 +201,8 @@ class Mirror:
             )
             if isinstance(reply, Exception):
                 raise ImportFailedError(f"the cluster refuses {name.decode()}: {reply}")
-        elif any(exists):
-            raise ImportFailedError(
-                f"the source has swapped a database with one above {DATABASES - 1}, which Quorate "
-                "does not have: import while it does not do that"
-            )
+        elif is_swap and (obstacle := translation.check_swap(int(words[1]), int(words[2]))):
+            raise ImportFailedError(f"{obstacle}: import while it does not do that")
         for table in (self.stale, self.skipped, self.hidden, self.deadlines.table):
             if is_swap:
                 table.swap(int(words[1]), int(words[2]))

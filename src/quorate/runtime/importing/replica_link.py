@@ -5,6 +5,10 @@ fast as it comes, and then a thread moves the changes into a spool.
 
 No `REPLCONF listening-port` is sent. The source then lists this replica with the port 0, which
 Sentinel cannot reach, and so never promotes.
+
+`FAILOVER` looks at no port: it hands over to the first replica whose acknowledged offset equals
+that of the source. So the link acknowledges an offset within a command, which the source never
+has. `WAIT` is not affected, because it sends a further command to ask for acknowledgements.
 """
 
 import re
@@ -17,6 +21,7 @@ from quorate.runtime.importing.connection import Connection, is_refusal, reason_
 from quorate.runtime.importing.reports import Console, ImportFailedError
 from quorate.runtime.importing.source import MAX_OUTAGE_S, RETRY_PAUSE_S, SILENCE_S, source_lost
 from quorate.runtime.importing.spool import Spool, spool_is_full
+from quorate.runtime.importing.watch import SourceWatch
 
 ACK_INTERVAL_S = 1.0
 MAX_LINE_BYTES = 4096
@@ -37,17 +42,29 @@ _TEMPORARY_REFUSALS = (b"-LOADING", b"-NOMASTERLINK", b"-BUSY")
 class ReplicaLink:
     """Receives a snapshot, and then the changes.
 
+    Args:
+        address: of the source.
+        access: to the source.
+        spool: gets the changes.
+        watch: tells when the source shuts down.
+        offset: of the source before the link is made.
+
     Attributes:
         history: the replication id of the source.
         acknowledged: the offset up to which the cluster has everything. `WAIT` counts on it.
     """
 
-    def __init__(self, address: str, access: Access, spool: Spool) -> None:
+    def __init__(
+        self, address: str, access: Access, spool: Spool, watch: SourceWatch, offset: int
+    ) -> None:
         self.history = b"?"
         self.acknowledged = 0
         self._address = address
         self._access = access
         self._spool = spool
+        self._watch = watch
+        # Redis takes a new replica for one at the offset 0, where a new source stands too.
+        self._least_acknowledged = 1 if offset == 0 else 0
         self._connection: Connection | None = None
         self._buffer = b""
         self._received = 0  # the offset of the last byte in the spool
@@ -66,6 +83,17 @@ class ReplicaLink:
         """Raises the error that has ended the stream of changes."""
         if self._failure is not None:
             raise self._failure
+        self._watch.check()
+
+    def _acknowledgement(self) -> list[bytes]:
+        return [b"REPLCONF", b"ACK", b"%d" % max(self._least_acknowledged, self.acknowledged - 1)]
+
+    def _receive(self) -> bytes:
+        """Returns the next bytes before the stream of changes."""
+        assert self._connection is not None
+        if self._watch.is_shutting_down:
+            raise ConnectionError("it is shutting down")
+        return self._connection.receive()
 
     # ------------------------------------------------------------------ the snapshot
 
@@ -112,7 +140,7 @@ class ReplicaLink:
                 return
             console.show_progress(f"receiving the snapshot: {size / 2**20:,.1f} MiB")
             try:
-                self._buffer = data[end:] + self._connection.receive()
+                self._buffer = data[end:] + self._receive()
             except OSError as error:
                 raise source_lost(self._address, error) from None
 
@@ -122,7 +150,8 @@ class ReplicaLink:
             self._connection.close()
         self._connection, self._buffer = Connection(self._address, self._access, SILENCE_S), b""
         self._connection.call(_GREETING)
-        self._connection.send([[b"PSYNC", self.history, offset]])
+        early = [self._acknowledgement()] * self._least_acknowledged
+        self._connection.send([[b"PSYNC", self.history, offset], *early])
         return self._line(console)
 
     def _line(self, console: Console | None) -> bytes:
@@ -135,7 +164,7 @@ class ReplicaLink:
                 return line[:MAX_LINE_BYTES]
             if console is not None:
                 console.show_progress("waiting for the source to make a snapshot")
-            self._buffer = line + self._connection.receive()
+            self._buffer = line + self._receive()
 
     # ------------------------------------------------------------------ the thread
 
@@ -143,6 +172,8 @@ class ReplicaLink:
         try:
             while not self._closing.is_set():
                 self._receive_changes()
+                assert self._connection is not None
+                self._connection.close()
                 self._resume()
         except (ImportFailedError, OSError) as failure:
             self._failure = failure
@@ -151,7 +182,7 @@ class ReplicaLink:
             self._connection.close()
 
     def _receive_changes(self) -> None:
-        """Returns when the connection is lost."""
+        """Returns when the connection is lost, or the source waits for it to shut down."""
         assert self._connection is not None
         connection, data = self._connection, self._buffer
         connection.set_timeout(_POLL_S)
@@ -161,14 +192,14 @@ class ReplicaLink:
             if data:
                 self._spool.write(data)
                 self._received, heard_at = self._received + len(data), now
-            elif now - heard_at > SILENCE_S:
+            elif now - heard_at > SILENCE_S or self._watch.is_shutting_down:
                 return
             try:
                 # Each progress is told at once, which also answers `REPLCONF GETACK`. Before the
                 # first changes, Redis may wait for an acknowledgement after the end of its child.
                 if told != self.acknowledged or now - told_at >= ACK_INTERVAL_S:
                     told, told_at = self.acknowledged, now
-                    connection.send([[b"REPLCONF", b"ACK", b"%d" % told]])
+                    connection.send([self._acknowledgement()])
                 data = connection.receive()
             except TimeoutError:
                 data = b""
@@ -179,6 +210,9 @@ class ReplicaLink:
         """Asks for the changes behind the last byte that has arrived."""
         give_up_at = time.monotonic() + MAX_OUTAGE_S
         while not self._closing.is_set():
+            if self._watch.is_shutting_down:
+                self._closing.wait(RETRY_PAUSE_S)
+                continue
             try:
                 reply = self._request(b"%d" % (self._received + 1))
             except OSError as error:

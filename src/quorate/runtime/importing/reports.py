@@ -44,6 +44,13 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
+def what_was_imported(keys: int, libraries: int, scripts: int = 0) -> str:
+    parts = [counted(keys, "key")]
+    parts += [f"{libraries:,} {'library' if libraries == 1 else 'libraries'}"] * (libraries > 0)
+    parts += [counted(scripts, "script")] * (scripts > 0)
+    return ", ".join(parts)
+
+
 class Omissions:
     """Ends the import at what a cluster cannot take, or names and counts it.
 

@@ -88,6 +88,7 @@ class Source:
         self.access = access
         self.name = ""
         self.is_replica = self.has_dates = self.has_field_deadlines = False
+        self._is_in_cluster = False
         self._connection: Connection | None = None
 
     def close(self) -> None:
@@ -106,7 +107,7 @@ class Source:
             if isinstance(error, ConnectionResetError) and self.access.tls is None:
                 raise ImportFailedError(f"{failure} (for TLS, begin it with rediss://)") from None
             raise failure from None
-        info = _fields(_checked(reply, b"INFO"))
+        info = fields_of(_checked(reply, b"INFO"))
         self._refuse_unfit(info)
         kind = "valkey" if "valkey_version" in info else "redis"
         self.name = f"{kind.title()} {info.get(f'{kind}_version', '')}"
@@ -126,14 +127,29 @@ class Source:
             raise ImportFailedError(
                 f"the source {self.address} is a Sentinel: give the address of the master"
             )
-        if info.get("cluster_enabled") == "1":
-            shards = _fields(self.ask(b"CLUSTER", b"INFO")).get("cluster_size")
-            if shards not in {"0", "1"}:
-                raise ImportFailedError(
-                    f"the source {self.address} is one of {shards} shards of a Redis Cluster, and "
-                    "has only a part of the keys: stop the writers, and import an .rdb file of "
-                    "each shard with --replace"
-                )
+        self._is_in_cluster = info.get("cluster_enabled") == "1"
+        self.refuse_shard()
+
+    def refuse_shard(self) -> None:
+        """Refuses a node of a Redis Cluster that has not all keys."""
+        if not self._is_in_cluster:
+            return
+        shards = fields_of(self.ask(b"CLUSTER", b"INFO")).get("cluster_size")
+        if shards not in {"0", "1"}:
+            raise ImportFailedError(
+                f"the source {self.address} is one of {shards} shards of a Redis Cluster, and "
+                "has only a part of the keys: stop the writers, and import an .rdb file of "
+                "each shard with --replace"
+            )
+        (reply,) = self.call([[b"EXISTS", b""]])
+        if str(reply).startswith("MOVED") and self.info(b"replication").get("role") == "master":
+            raise ImportFailedError(
+                f"the source {self.address} is a node of a Redis Cluster without slots, and has "
+                f"no keys: import from {str(reply).rpartition(' ')[2]}"
+            )
+
+    def info(self, section: bytes) -> dict[str, str]:
+        return fields_of(self.ask(b"INFO", section))
 
     def call(self, commands: list[Words]) -> list[Any]:
         """Returns the replies to commands that may be repeated."""
@@ -180,11 +196,16 @@ class Source:
 
     def _position_of(self, text: bytes, date: list[bytes]) -> Position:
         seconds, microseconds = date
-        info = _fields(text)
+        info = fields_of(text)
         if info.get("role") != "master" and not self.is_replica:
             raise ImportFailedError(
                 f"the source {self.address} has become a replica, as after a failover, and the "
                 "writers use another server now: import from the new master"
+            )
+        if info.get("role") == "master" and self.is_replica:
+            raise ImportFailedError(
+                f"the source {self.address} was a replica and has left its master, which may "
+                "still take writes: import from the server that the writers use now"
             )
         return Position(
             int(info["master_repl_offset"]),
@@ -255,6 +276,6 @@ def _checked(reply: Any, command: bytes) -> Any:  # noqa: ANN401 - a reply
     return reply
 
 
-def _fields(info: object) -> dict[str, str]:
+def fields_of(info: object) -> dict[str, str]:
     lines = info.decode(errors="replace").splitlines() if isinstance(info, bytes) else []
     return dict(line.split(":", 1) for line in lines if ":" in line)

@@ -9,8 +9,10 @@ from quorate.runtime.importing.comparison import Comparison
 from quorate.runtime.importing.follower import Follower
 from quorate.runtime.importing.mirror import Mirror
 from quorate.runtime.importing.reports import Console, ImportFailedError, counted, named
-from quorate.runtime.importing.source import Position, Source
+from quorate.runtime.importing.source import SILENCE_S, Position, Source
 from quorate.runtime.importing.target import Target
+from quorate.runtime.importing.unsent import UnsentChanges
+from quorate.runtime.importing.watch import SourceWatch
 
 CAUGHT_UP_S = 1.0
 """The import has caught up when it reaches the source's present position within this time."""
@@ -49,6 +51,8 @@ class Switch:
         target: Target,
         follower: Follower,
         mirror: Mirror,
+        watch: SourceWatch,
+        unsent: UnsentChanges,
         plan: SwitchPlan,
         console: Console,
     ) -> None:
@@ -56,11 +60,14 @@ class Switch:
         self._target = target
         self._follower = follower
         self._mirror = mirror
+        self._watch = watch
+        self._unsent = unsent
         self._plan = plan
         self._console = console
         self._refresh_at = 0.0
         self._paused_until: float | None = None
         self._last_refusal = ""
+        self._is_master_silent = self._has_told_of_abort = False
 
     def run(self) -> None:
         """Returns when both sides are equal."""
@@ -91,6 +98,9 @@ class Switch:
 
     def _follow(self) -> float:
         """Reaches the source's present position, and returns how long that has taken."""
+        if self._watch.has_aborted_failover and not self._has_told_of_abort:
+            self._has_told_of_abort = True
+            self._console.warn("aborted a FAILOVER of the source: its only replica is the import")
         if self._follower.has_stale and (begun := time.monotonic()) >= self._refresh_at:
             self._follower.refresh()
             now = time.monotonic()
@@ -113,14 +123,26 @@ class Switch:
         writes, quiet_until = self._mirror.writes, time.monotonic() + QUIET_S
         while self._paused_until is None and time.monotonic() < quiet_until:
             self._console.await_switch(_ROUND_PAUSE_S)
+        if self._source.is_replica:
+            self._is_master_silent = not self._await_master(writes)
         if self._position_if_quiet(writes) is None:
             return False
+        self._source.refuse_shard()
+        if self._unsent.are_possible(self._mirror.bitfields):
+            self._fetch_unsent()
+            if self._position_if_quiet(writes) is None:
+                return False
         self._mirror.deadlines.release()
         equal_s = time.monotonic() - begun
         compared, differences = self._compare() if self._plan.compares else (None, [])
         if (position := self._position_if_quiet(writes, is_released=True)) is None:
             return False
         warn_if_clocks_differ(self._source, self._target, self._console)
+        if departed := self._watch.departed_replicas():
+            self._console.warn(
+                f"replicas have left the source during the import: {', '.join(departed)}. If the "
+                "writers have moved to one of them, the cluster lacks their writes since then"
+            )
         if differences:
             self._report(differences)
         if compared is not None:
@@ -135,21 +157,47 @@ class Switch:
         self._tell_of_pause()
         return True
 
+    def _await_master(self, writes: int) -> bool:
+        """Returns whether a replica still hears from its master, which sends a `PING` every 10 s.
+
+        A replica takes a silent link for a working one for a minute.
+        """
+        first, give_up_at = self._source.position(), time.monotonic() + SILENCE_S
+        self._follower.reach(first)
+        if self._mirror.writes != writes:
+            return True
+        while (position := self._source.position()).offset == first.offset:
+            if not position.is_current or time.monotonic() > give_up_at:
+                return False
+            self._console.show_progress("waiting until the source hears from its master")
+            self._console.await_switch(_ROUND_PAUSE_S)
+        return True
+
+    def _fetch_unsent(self) -> None:
+        for key in self._unsent.differing_keys():
+            if key not in self._mirror.skipped:
+                self._mirror.stale.add(key)
+        self._follower.refresh()
+
     def _position_if_quiet(self, writes: int, *, is_released: bool = False) -> Position | None:
         """Returns the position of the source if it still has this number of writes."""
+        # Asked first: a failover that ends after this question shows in the position.
+        doubt = self._watch.doubt(self._source)
         mirror, position = self._mirror, self._source.position()
+        if self._is_master_silent or not position.is_current:
+            doubt = "the source is a replica that is cut off from its master"
         if is_released:
             # The cluster expires keys by itself now, so a write has to wait for `hold_again`.
             is_quiet = self._follower.reach_without_writes(position)
-            if not (is_quiet and position.is_current):
+            if doubt or not is_quiet:
                 mirror.deadlines.hold_again()
         else:
             self._follower.reach(position)
             is_quiet = mirror.writes == writes and not self._follower.has_stale
-        if is_quiet and position.is_current:
+        if is_quiet and not doubt:
             return position
-        if not position.is_current:
-            refusal = "the source is a replica that is cut off from its master"
+        if doubt:
+            refusal = doubt
         elif self._paused_until is not None:
             refusal = "writes still arrive, because the pause was too short: raise --pause-source"
         else:

@@ -4,6 +4,12 @@ It has no specification but their `rdb.h` and `rdb.c`. docs/export.md lists what
 says why no library does this.
 """
 
-from quorate.transfer.rdb.reader import read_dump, read_records
+from quorate.transfer.rdb.reader import (
+    SIGNATURE_BYTES,
+    SIGNATURES,
+    read_dump,
+    read_libraries,
+    read_records,
+)
 
-__all__ = ["read_dump", "read_records"]
+__all__ = ["SIGNATURES", "SIGNATURE_BYTES", "read_dump", "read_libraries", "read_records"]

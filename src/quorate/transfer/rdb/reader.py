@@ -25,6 +25,9 @@ MAX_AUXILIARY_FIELDS = 256
 MAX_AUXILIARY_BYTES = 4096
 """Further and longer auxiliary fields are not offered."""
 
+SIGNATURES = (b"REDIS", b"VALKEY")
+SIGNATURE_BYTES = 6
+
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 _HEADER_BYTES = 9
 _DUMP_FOOTER_BYTES = 10
@@ -89,16 +92,36 @@ def read_dump(
     Raises:
         SourceError: the payload is damaged, or has an unknown type.
     """
-    value_bytes = max(0, len(payload) - _DUMP_FOOTER_BYTES)
-    whole = Scanner(io.BytesIO(payload))
-    whole.skip(value_bytes)
-    version = whole.integer(2)
-    _check_sum(whole)
+    value_bytes, version = _check_payload(payload)
     scanner = Scanner(io.BytesIO(payload))
     head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms)
     yield from _Items(scanner, version).dumped(head)
     if scanner.offset != value_bytes:
         raise scanner.damaged("the value does not end where the payload does")
+
+
+def read_libraries(payload: bytes) -> Generator[LibraryRecord, None, None]:
+    """Yields the libraries in the payload of `FUNCTION DUMP` or `FUNCTION RESTORE`.
+
+    Raises:
+        SourceError: the payload is damaged.
+    """
+    end, _ = _check_payload(payload)
+    scanner = Scanner(io.BytesIO(payload))
+    while scanner.offset < end:
+        if scanner.byte() != _Opcode.LIBRARY:
+            raise scanner.damaged("there is no library")
+        yield LibraryRecord(scanner.string())
+
+
+def _check_payload(payload: bytes) -> tuple[int, int]:
+    """Returns the length without the footer, and the version."""
+    length = max(0, len(payload) - _DUMP_FOOTER_BYTES)
+    whole = Scanner(io.BytesIO(payload))
+    whole.skip(length)
+    version = whole.integer(2)
+    _check_sum(whole)
+    return length, version
 
 
 def _check_sum(scanner: Scanner) -> None:
@@ -136,6 +159,9 @@ class _Items:
                 yield LibraryRecord(scanner.string())
             elif code == _Opcode.AUXILIARY:
                 yield from self._auxiliary_field(auxiliary)
+            elif code == _Opcode.SLOT_INFO:
+                scanner.skip_lengths(3)
+                auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
             else:
                 self._read_other(code)
 
@@ -167,8 +193,6 @@ class _Items:
                 scanner.byte()
             case _Opcode.DATABASE_SIZE:
                 scanner.skip_lengths(2)
-            case _Opcode.SLOT_INFO:
-                scanner.skip_lengths(3)
             case _Opcode.MODULE_DATA:
                 skip_module(scanner)
             case _Opcode.KEY_METADATA if self._is_valkey:

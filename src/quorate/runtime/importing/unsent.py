@@ -1,0 +1,47 @@
+"""Finds the strings that a source has changed without telling its replicas.
+
+`BITFIELD` lengthens or makes its key with zeros before it tries its writes. If they all fail under
+`OVERFLOW FAIL`, Redis counts no change, and sends nothing.
+"""
+
+import re
+from collections.abc import Iterator
+
+from quorate.kv.keyspace import DATABASES
+from quorate.runtime.importing.comparison import scan
+from quorate.runtime.importing.reports import Console, counted
+from quorate.runtime.importing.source import Source
+from quorate.runtime.importing.target import Target
+from quorate.transfer.translation import Key
+
+
+class UnsentChanges:
+    """Has to be made before the source takes its snapshot."""
+
+    def __init__(self, source: Source, target: Target, console: Console) -> None:
+        self._source = source
+        self._target = target
+        self._console = console
+        self._calls_before = self._calls()
+
+    def are_possible(self, sent_calls: int) -> bool:
+        """Whether the source has executed other calls of `BITFIELD` than those that it has sent."""
+        return self._calls() != self._calls_before + sent_calls
+
+    def differing_keys(self) -> Iterator[Key]:
+        """Yields the strings whose lengths differ."""
+        done = 0
+        for database in filter(self._source.has_database, range(DATABASES)):
+            for names in scan(self._source, database):
+                done += len(names)
+                self._console.show_progress(f"comparing lengths: {counted(done, 'key')}")
+                questions = [[b"STRLEN", name] for name in names]
+                here, there = (s.read(database, questions) for s in (self._target, self._source))
+                for name, own, true in zip(names, here, there, strict=True):
+                    if isinstance(true, int) and true != own:
+                        yield database, name
+
+    def _calls(self) -> int:
+        counts = self._source.info(b"commandstats").get("cmdstat_bitfield", "")
+        found = re.match(r"calls=(\d+)", counts)
+        return int(found[1]) if found else 0

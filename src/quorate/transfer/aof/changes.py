@@ -1,0 +1,255 @@
+"""Decides what a command in an append-only file becomes in a cluster.
+
+`translate` decides that for a running source, and leaves some commands to be fetched. A file has no
+server to fetch from. So those commands are rewritten until `translate` takes them, or the cluster
+computes their results itself.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from quorate.kv.data_commands import DATA_COMMANDS
+from quorate.kv.keyspace import DATABASES
+from quorate.transfer.loading import STRING_PIECE_BYTES, Words, commands_for, expire_fields
+from quorate.transfer.loading import obstacle_of as obstacle_of_record
+from quorate.transfer.rdb import read_dump
+from quorate.transfer.records import PART_MEMBERS, KeyRecord, StringRecord
+from quorate.transfer.translation import (
+    MAX_BYTES,
+    MAX_WORDS,
+    Key,
+    keys_of,
+    size_of,
+    translate,
+)
+
+FieldDeadlines = Callable[[Key, Words], list[int | None]]
+"""Returns the deadlines that fields of a hash have before the present command."""
+
+_COMPUTED = frozenset(
+    b"""
+    GEOADD GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE HINCRBYFLOAT INCRBYFLOAT LMPOP PFADD PFMERGE
+    SORT ZINTERSTORE ZMPOP ZRANGESTORE ZREMRANGEBYLEX ZUNIONSTORE
+    """.split()
+)
+"""Their values are those of Redis, but for the differences in docs/redis.md."""
+_REPLACING = frozenset(
+    b"""
+    BITOP COPY DEL GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE GETSET SDIFFSTORE SET SINTERSTORE SORT
+    SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZRANGESTORE ZUNIONSTORE
+    """.split()
+)
+_MOVING = frozenset(b"MOVE RENAME RENAMENX".split())
+_WORDS_PER_MEMBER = dict.fromkeys(
+    b"HDEL LPUSH LPUSHX PFADD RPUSH RPUSHX SADD SREM ZREM".split(), 1
+) | dict.fromkeys(b"HMSET HSET ZADD".split(), 2)
+_ZADD_OPTIONS = frozenset(b"CH GT LT NX XX".split())
+_UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
+"""The milliseconds in each, and whether it counts from now."""
+_UNIT_OF = {
+    b"EXPIRE": b"EX",
+    b"EXPIREAT": b"EXAT",
+    b"PEXPIRE": b"PX",
+    b"PSETEX": b"PX",
+    b"SETEX": b"EX",
+}
+
+
+class Change(NamedTuple):
+    """What a command does to some keys.
+
+    Attributes:
+        commands: for the cluster, with deadlines only where `translate` has them.
+        written: the keys that get other values.
+        read: the keys on whose former values that depends; they may be among the written ones.
+        obstacle: why no cluster can do it; then there are no commands.
+    """
+
+    commands: list[Words]
+    written: list[Key]
+    read: list[Key]
+    obstacle: str | None = None
+
+    @property
+    def is_deletion(self) -> bool:
+        return len(self.commands) == 1 and self.commands[0][0] == b"DEL"
+
+
+class UnknownCommandError(Exception):
+    """Quorate does not have the command, and does not know its keys."""
+
+
+def changes_of(
+    database: int, words: Words, now_ms: int, field_deadlines: FieldDeadlines
+) -> Iterator[Change]:
+    """Yields the changes of a command on keys.
+
+    Raises:
+        UnknownCommandError: see there.
+        ValueError, IndexError: the arguments do not fit the command.
+        SourceError: the payload of `RESTORE` is damaged.
+    """
+    if words[0] in {b"RESTORE", b"RESTORE-ASKING"}:
+        yield from _restored(database, words, now_ms)
+        return
+    for plain in _rewritten(database, words, now_ms, field_deadlines):
+        for part in _in_parts(plain):
+            for change in _changes_of_plain(database, part):
+                yield _within_databases(change)
+
+
+def _within_databases(change: Change) -> Change:
+    if all(key[0] < DATABASES for key in change.written + change.read):
+        return change
+    obstacle = None if change.is_deletion else f"Quorate has the databases 0 to {DATABASES - 1}"
+    return Change([], change.written, change.read, obstacle)
+
+
+def _changes_of_plain(database: int, words: Words) -> Iterator[Change]:
+    name = words[0]
+    if name == b"PFCOUNT":  # it has only stored its count
+        return
+    if (keys := keys_of(database, words)) is None:
+        raise UnknownCommandError
+    written, read = keys
+    commands = [words] if name in _COMPUTED else translate(words)
+    if commands is None or len(words) > MAX_WORDS:
+        yield Change([], written, [], _why_not(words))
+    elif name in _MOVING:
+        source, destination = written
+        yield Change(commands, [destination], [source])
+        if source != destination:  # the key is gone also if the cluster refuses the move
+            yield Change([[b"DEL", source[1]]], [source], [])
+    elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
+        used = DATA_COMMANDS[name].used_keys(words) if name not in {b"SET", b"DEL"} else []
+        names = [key for key, _ in used]
+        yield Change(commands, written, read + [k for k in written if names.count(k[1]) > 1])
+    else:
+        yield Change(commands, written, read + written)
+
+
+def _why_not(words: Words) -> str:
+    if words[0].startswith(b"X"):
+        return "Quorate does not have the type stream"
+    return f"Quorate cannot repeat its {words[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
+
+
+def _restored(database: int, words: Words, now_ms: int) -> Iterator[Change]:
+    _, name, ttl, payload, *options = words
+    start_ms = 0 if b"ABSTTL" in map(bytes.upper, options) else now_ms
+    deadline_ms = start_ms + int(ttl) if int(ttl) else None
+    keys = [(database, name)]
+    for record in read_dump(payload, database=database, key=name, deadline_ms=deadline_ms):
+        assert isinstance(record, KeyRecord)
+        obstacle = obstacle_of_record(record)
+        commands = [] if obstacle else commands_for(record, may_exist=True)
+        yield Change(commands, keys, [] if record.is_first else keys, obstacle)
+
+
+# ---------------------------------------------------------------------- rewriting
+
+
+def _rewritten(
+    database: int, words: Words, now_ms: int, field_deadlines: FieldDeadlines
+) -> list[Words]:
+    """Returns commands with the same effect, in the forms that Redis 7 sends to a replica."""
+    match words:
+        case [b"SET", name, value, *options]:
+            return _set(name, value, _expiry(options, now_ms))
+        case [b"SETEX" | b"PSETEX" as command, name, time, value]:
+            return _set(name, value, _expiry([_UNIT_OF[command], time], now_ms))
+        case [b"EXPIRE" | b"EXPIREAT" | b"PEXPIRE" as command, name, time, *_]:
+            return [[b"PEXPIREAT", name, _expiry([_UNIT_OF[command], time], now_ms)[1]]]
+        case [b"DEL" | b"UNLINK" | b"GETDEL", *names]:
+            return [[b"DEL", name] for name in names]
+        case [b"DELIFEQ" | b"DELEX", name, *_]:
+            return [[b"DEL", name]]
+        case [b"HGETDEL", name, *rest]:
+            return [[b"HDEL", name, *_split_at_fields(rest)[1]]]
+        case [b"MSET" | b"MSETNX", *pairs]:
+            return _set_each(pairs, [])
+        case [b"MSETEX", count, *rest]:
+            end = 2 * int(count)
+            return _set_each(rest[:end], _expiry(rest[end:], now_ms))
+        case [b"HSETEX", name, *rest]:
+            options, pairs = _split_at_fields(rest)
+            return _set_fields((database, name), pairs, _expiry(options, now_ms), field_deadlines)
+        case [b"HPEXPIREAT", name, deadline, *rest]:
+            conditions, fields = _split_at_fields(rest)
+            if conditions:
+                present = field_deadlines((database, name), fields)
+                fields = [
+                    field
+                    for field, old_ms in zip(fields, present, strict=True)
+                    if all(_is_met(each.upper(), old_ms, int(deadline)) for each in conditions)
+                ]
+            return [expire_fields(name, deadline, part) for part in _parts(fields, PART_MEMBERS)]
+    return [words]
+
+
+def _expiry(options: Words, now_ms: int) -> Words:
+    """Returns `PXAT ms`, `KEEPTTL` or nothing. The conditions among the options were met."""
+    words = iter(options)
+    for word in map(bytes.upper, words):
+        if word == b"KEEPTTL":
+            return [word]
+        if word in _UNITS:
+            unit_ms, is_relative = _UNITS[word]
+            return [b"PXAT", b"%d" % (int(next(words, b"")) * unit_ms + now_ms * is_relative)]
+        if word.startswith(b"IF"):  # such as `IFEQ value`
+            next(words, b"")
+    return []
+
+
+def _set(name: bytes, value: bytes, expiry: Words) -> list[Words]:
+    if len(value) <= STRING_PIECE_BYTES:
+        return [[b"SET", name, value, *expiry]]
+    first, *others = commands_for(StringRecord(database=0, key=name, value=value), may_exist=True)
+    return [[*first, *expiry], *others]
+
+
+def _set_each(pairs: Words, expiry: Words) -> list[Words]:
+    named = zip(pairs[::2], pairs[1::2], strict=True)
+    return [words for name, value in named for words in _set(name, value, expiry)]
+
+
+def _split_at_fields(words: Words) -> tuple[Words, Words]:
+    marker = [word.upper() for word in words[:8]].index(b"FIELDS")
+    return words[:marker], words[marker + 2 :]
+
+
+def _set_fields(
+    key: Key, pairs: Words, expiry: Words, field_deadlines: FieldDeadlines
+) -> list[Words]:
+    name, fields = key[1], pairs[::2]
+    commands = [[b"HSET", name, *pairs]]
+    if expiry == [b"KEEPTTL"]:
+        kept = zip(fields, field_deadlines(key, fields), strict=True)
+        commands += [expire_fields(name, b"%d" % ms, [f]) for f, ms in kept if ms is not None]
+    elif expiry:
+        commands += [expire_fields(name, expiry[1], part) for part in _parts(fields, PART_MEMBERS)]
+    return commands
+
+
+def _is_met(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
+    if old_ms is None:
+        return condition in {b"NX", b"LT"}
+    return {b"XX": True, b"GT": new_ms > old_ms, b"LT": new_ms < old_ms}.get(condition, False)
+
+
+def _in_parts(words: Words) -> list[Words]:
+    """Cuts a command with more members than one request takes."""
+    if words[0] not in _WORDS_PER_MEMBER:
+        return [words]
+    size = size_of(words)
+    if len(words) <= 2 * PART_MEMBERS and size <= MAX_BYTES:
+        return [words]
+    start = 2
+    while words[0] == b"ZADD" and words[start].upper() in _ZADD_OPTIONS:
+        start += 1
+    length = _WORDS_PER_MEMBER[words[0]] * (PART_MEMBERS if size <= MAX_BYTES else 1)
+    return [words[:start] + part for part in _parts(words[start:], length)]
+
+
+def _parts(words: Words, length: int) -> list[Words]:
+    return [words[start : start + length] for start in range(0, len(words), length)]
