@@ -33,6 +33,7 @@ nav:
       - Sizing and tuning: sizing.md
       - The page and health checks: page.md
       - Monitoring: monitoring.md
+      - Findings: findings.md
       - Security: security.md
       - TLS: tls.md
       - Users and permissions: users.md

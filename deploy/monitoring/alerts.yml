@@ -1,17 +1,9 @@
 # Alerts for Prometheus. `critical`: clients fail now, or will soon. `warning`: look at it today.
+# `notice`: look at it some day.
 groups:
+  # What no node can report of itself, and rates.
   - name: quorate-availability
     rules:
-      - alert: QuorateNoLeader
-        expr: quorate_raft_has_leader == 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} knows no leader, so it can neither read nor write."
-          action: >-
-            Run `quorate explain`. A majority of the voters has to run, and to reach each other on
-            their peer ports.
-
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
         for: 2m
@@ -41,26 +33,6 @@ groups:
             Look for lost packets, slow disks and machines without a free processor. If the lines
             between the nodes are slow, raise --election-timeout-ms on all nodes.
 
-      - alert: QuorateFollowerSilent
-        expr: quorate_raft_follower_in_touch == 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "Member {{ $labels.member }} does not answer its leader {{ $labels.instance }}."
-          action: >-
-            The cluster has less reserve for another failure. `quorate explain` tells whether the
-            member is down, cut off or refused.
-
-      - alert: QuorateFollowerLagging
-        expr: quorate_raft_follower_lag_entries > 10000
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Member {{ $labels.member }} lacks {{ $value | humanize }} committed entries."
-          action: >-
-            Look at its disk, processor and network. If it receives one snapshot after another,
-            raise --max-raft-state.
-
       - alert: QuorateUnknownOutcomes
         expr: increase(quorate_errors_total{code="UNKNOWN"}[10m]) > 0
         labels: {severity: warning}
@@ -80,76 +52,6 @@ groups:
             Run `quorate explain`. If the cluster has a leader, it is overloaded: look at the
             processors, the disks and SLOWLOG GET.
 
-      - alert: QuorateLimitReached
-        expr: increase(quorate_limit_refusals_total[10m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has refused commands at the limit {{ $labels.limit }}."
-          action: >-
-            A program may be stuck, for libraries swallow such errors. The node's log names command
-            and client, and `quorate explain` says what to do.
-
-  - name: quorate-resources
-    rules:
-      - alert: QuorateSlowDisk
-        expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "More than 1 % of the writes to the log of {{ $labels.instance }} take over 100 ms."
-          action: >-
-            Give the data directory a faster disk, or move other programs away from it. Until then,
-            let another node lead: `quorate member transfer`.
-
-      - alert: QuorateDiskFilling
-        # A new snapshot is written beside the old one, while the log grows.
-        expr: quorate_disk_free_bytes < 2 * (quorate_snapshot_size_bytes + quorate_log_size_bytes) + 2 ^ 28
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space."
-          action: >-
-            Free or add space, but remove no file from the data directory. A node that cannot write
-            its log stops.
-
-      - alert: QuorateSnapshotFailed
-        expr: quorate_snapshot_failed == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} has no space for a snapshot, and its log grows."
-          action: Free or add disk space. The node tries again by itself.
-
-      - alert: QuorateSnapshotLost
-        expr: quorate_snapshot_lost == 1
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} cannot read its snapshot, and has no new one yet."
-          action: >-
-            Check its disk. The node serves again when the leader has sent a snapshot;
-            `quorate explain` shows the progress.
-
-      - alert: QuorateArchiveBehind
-        expr: quorate_archive_lag_seconds > 60
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "The archive of {{ $labels.instance }} lacks the last {{ $value | humanizeDuration }}."
-          action: >-
-            `quorate explain` names the cause. Mend it before the log outgrows --archive-hold, or
-            the archive gets a gap.
-
-      - alert: QuorateNearMaxmemory
-        expr: quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "The data on {{ $labels.instance }} takes {{ $value | humanizePercentage }} of maxmemory."
-          action: >-
-            Above it, writes are answered OOM. Remove keys or give them a time to live, or raise the
-            limit with CONFIG SET maxmemory if every node has the memory.
-
       - alert: QuorateProcessorBusy
         expr: rate(process_cpu_seconds_total{job=~"quorate.*"}[5m]) > 0.9
         for: 15m
@@ -160,18 +62,181 @@ groups:
             Look at SLOWLOG GET, end monitors, and spread the clients over the nodes. If
             quorate_node_info says `interpreted`, install the compiled build.
 
-      - alert: QuorateConnectionsRefused
-        expr: increase(quorate_refused_connections_total[10m]) > 0
-        labels: {severity: warning}
+  # `python -m tests.findings_pages` writes the rest from src/quorate/node/findings.
+  - name: quorate-findings
+    rules:
+      - alert: QuorateNoLeader
+        expr: quorate_finding{name="no-leader"} == 1
+        for: 1m
+        labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has refused connections at its limit."
-          action: >-
-            CLIENT LIST shows which program has many. If they are needed, raise --max-connections
-            and the limit on open files.
+          summary: "{{ $labels.instance }}: the node knows no leader."
+          action: "Start a majority of the voters, and let them reach each other's peer addresses; `quorate explain` names those that are missing."
 
-      - alert: QuorateCertificateExpiring
-        expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+      - alert: QuorateWritesStalled
+        expr: quorate_finding{name="writes-stalled"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the leader has not committed an entry for 3 s."
+          action: "Check the disks of the voters, and the network between them."
+
+      - alert: QuorateFollowerSilent
+        expr: quorate_finding{name="follower-silent"} == 1
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "On {{ $labels.instance }}, {{ $labels.subject }} ({{ $labels.kind }}) ends within 30 days."
-          action: Renew it as docs/tls.md says. After its end, new connections fail.
+          summary: "{{ $labels.instance }}: a member does not answer the leader."
+          action: "Start it, or check its disk and the network; if it is lost for ever, remove it."
+
+      - alert: QuorateMemberRefused
+        expr: quorate_finding{name="member-refused"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node and another member refuse each other."
+          action: "Do what the refusal says; both nodes log it."
+
+      - alert: QuorateMemberUnreachable
+        expr: quorate_finding{name="member-unreachable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a node that does not lead has no connection to another member; elections need one."
+          action: "Start that member, or check the network and its peer address."
+
+      - alert: QuorateFollowerLagging
+        expr: quorate_finding{name="follower-lagging"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a member answers, but lacks entries that were committed 15 s ago, or has been catching up from far behind for 5 minutes."
+          action: "Check its disk, processor and network; if it receives one snapshot after another, raise --max-raft-state."
+
+      - alert: QuorateFollowerSlow
+        expr: quorate_finding{name="follower-slow"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a member takes more than half an election timeout to answer the leader."
+          action: "Use a faster connection, or a longer --election-timeout-ms on all nodes."
+
+      - alert: QuorateNoSpareVoter
+        expr: quorate_finding{name="no-spare-voter"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the cluster has several members, and stops if one more voter fails."
+          action: "Bring back the voters that are down or behind, or add voters until there are three."
+
+      - alert: QuorateAddressUnreachable
+        expr: quorate_finding{name="address-unreachable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node hears no leader, and listens only where no other machine can connect."
+          action: "Correct its address or /etc/hosts, or give it --listen-peer and --listen-client."
+
+      - alert: QuorateAddressOutdated
+        expr: quorate_finding{name="address-outdated"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the members know the node by other addresses than it was started with."
+          action: "Run `quorate member set-address`, or start the node with its former addresses."
+
+      - alert: QuorateLevelNotRaised
+        expr: quorate_finding{name="level-not-raised"} == 1
+        for: 1h
+        labels: {severity: notice}
+        annotations:
+          summary: "{{ $labels.instance }}: all members offer a later level than the cluster has."
+          action: "When you no longer want a way back, run `quorate member raise-level`."
+
+      - alert: QuorateDiskHangs
+        expr: quorate_finding{name="disk-hangs"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a write to the node's log has not ended for 5 s."
+          action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
+
+      - alert: QuorateSlowDisk
+        expr: quorate_finding{name="slow-disk"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: most of the recent writes to the node's log took over 100 ms, or such writes took a quarter of the last minute."
+          action: "Give the data directory a faster disk, or move other programs away from it."
+
+      - alert: QuorateDiskFilling
+        expr: quorate_finding{name="disk-filling"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the free space is less than twice snapshot and log, plus 256 MiB."
+          action: "Free or add space, but remove no file from the data directory; a node that cannot write its log stops."
+
+      - alert: QuorateSnapshotHangs
+        expr: quorate_finding{name="snapshot-hangs"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the disk has not finished a step of a snapshot for 10 s, and the log grows."
+          action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
+
+      - alert: QuorateSnapshotFailed
+        expr: quorate_finding{name="snapshot-failed"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the disk had no space for the last snapshot, and the log grows."
+          action: "Free or add disk space; the node tries again by itself."
+
+      - alert: QuorateSnapshotLost
+        expr: quorate_finding{name="snapshot-lost"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the node waits for a snapshot from the leader, because it cannot read its own."
+          action: "Check its disk; the node serves again when a leader has sent a snapshot."
+
+      - alert: QuorateMemoryUnprotected
+        expr: quorate_finding{name="memory-unprotected"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: `maxmemory` is missing or too high, so writes can fill the node's memory and end it."
+          action: "Lower it with `CONFIG SET maxmemory`, or give the node more memory."
+
+      - alert: QuorateNearMaxmemory
+        expr: quorate_finding{name="near-maxmemory"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the data takes more than 90 % of `maxmemory`; above it, writes are refused."
+          action: "Remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if every node has the memory."
+
+      - alert: QuorateMemoryFilling
+        expr: quorate_finding{name="memory-filling"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's process takes more than 90 % of the memory that it may use."
+          action: "Give the node more memory, or remove keys and lower `maxmemory`."
+
+      - alert: QuorateLimitReached
+        expr: quorate_finding{name="limit-reached"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node has refused a command at a limit in the last 10 minutes."
+          action: "Look for a program that is stuck; `quorate explain` names limit, command and client."
+
+      - alert: QuorateConnectionsRefused
+        expr: quorate_finding{name="connections-refused"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node has refused a client at --max-connections in the last 10 minutes."
+          action: "Find with `CLIENT LIST` which program has many; if they are needed, raise --max-connections and the limit on open files."

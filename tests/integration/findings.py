@@ -39,9 +39,14 @@ class Observer:
         assert "nothing is wrong" not in explained
         return explained
 
-    def sees_end(self, name):
+    def sees_end(self, name, meanwhile=lambda: None):
         """Waits until a finding has ended, and returns what `explain` prints."""
-        eventually(lambda: self._open_in_log(name) == 0, f"the log reports the end of {name}")
+
+        def has_ended():
+            meanwhile()
+            return self._open_in_log(name) == 0
+
+        eventually(has_ended, f"the log reports the end of {name}")
         assert self._metric(name) == 0
         return eventually(lambda: self._explained_without(name), f"explain omits {name}")
 

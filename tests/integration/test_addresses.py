@@ -3,6 +3,8 @@
 import sys
 
 import pytest
+from tests.integration.eventually import eventually
+from tests.integration.findings import Observer
 
 pytestmark = pytest.mark.machines
 
@@ -89,11 +91,17 @@ def test_a_name_that_means_loopback(new_network):
     one.hosts_file.write_text(f"127.0.1.1 m1\n{two.address} m2\n")
     members = ("--member=1=m1:18501,m1:18401", "--member=2=m2:18501,m2:18401")
     node = one.serve("--initialize=c", *members)
-    one.quorate("put", "--servers=m1:18401", "--timeout=1", "k", "v")
+    observer = Observer("m1:18401", lambda: one.log)
+    observer.run = lambda *words, text="": one.quorate(*words, "--servers=m1:18401", stdin=text)
+    assert (
+        "no other machine reaches node 1 at m1:18501 and m1:18401: it listens only on "
+        "127.0.1.1:18501 and 127.0.1.1:18401, inside its machine: if its machine's /etc/hosts "
+        "leads the name there, correct that, or say with --listen-peer and --listen-client where"
+    ) in observer.sees("address-unreachable")
+    assert one.log.count("no other machine") == 1
     node.terminate()
     node.wait()
-    assert (
-        "WARNING no other machine reaches node 1 at m1:18501 and m1:18401: it listens only on "
-        "127.0.1.1:18501 and 127.0.1.1:18401, inside its machine; if its machine's /etc/hosts "
-        "leads the name there, correct that, or say with --listen-peer and --listen-client where"
-    ) in one.log
+    one.hosts_file.write_text(f"{one.address} m1\n{two.address} m2\n")
+    one.serve(*members)
+    eventually(lambda: one.log.count(" serves clients on ") == 2, "the node has started again")
+    observer.sees_end("address-unreachable")

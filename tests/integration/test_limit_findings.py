@@ -1,5 +1,7 @@
 """Findings about memory and the other limits, each from its beginning to its end."""
 
+from contextlib import ExitStack
+
 import pytest
 from tests.integration.cluster import Cluster
 from tests.integration.findings import Observer
@@ -17,3 +19,34 @@ def test_memory_unprotected(tmp_path):
             assert "run `CONFIG SET maxmemory " in observer.sees("memory-unprotected")
             client.config_set("maxmemory", "20mb")
             assert "nothing is wrong" in observer.sees_end("memory-unprotected")
+
+
+@pytest.mark.long
+def test_limits_that_are_near_or_reached(tmp_path):
+    options = ("--memory=96MiB", "--max-connections=20")
+    with Cluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as crowd:
+        cluster.start()
+        observer = Observer.of(cluster, 1)
+        with cluster.connect(1) as client:
+            client.call("SET", "key", bytes(1_000_000))
+            client.call("CONFIG", "SET", "maxmemory", 1_050_000)
+            observer.sees("near-maxmemory")
+            client.call("SET", "other", bytes(1_000_000))
+            client.call("SET", "third", bytes(1_000_000))
+            client.call("EVAL", "return string.rep('x', 2^30)", 0)
+            with crowd:
+                for _ in range(20):
+                    crowd.enter_context(cluster.connect(1)).call("PING")
+            assert "at the limit `maxmemory`, last " in observer.sees("limit-reached")
+            observer.sees("connections-refused")
+            client.call("CONFIG", "RESETSTAT")
+            client.call("CONFIG", "SET", "maxmemory", 0)
+            observer.sees_end("near-maxmemory")
+            observer.sees_end("limit-reached")
+            observer.sees_end("connections-refused")
+
+            while cluster.memory_bytes(1) < 96 * 2**20:
+                client.call("RPUSH", "list", bytes(1_000_000))
+            observer.sees("memory-filling")
+            client.call("FLUSHALL")
+            observer.sees_end("memory-filling")

@@ -4,13 +4,14 @@ import json
 import re
 
 import pytest
+from tests.findings_pages import alert_name, current_texts
 from tests.monitoring.promtool import DEPLOYED, check_names, needs_promtool, promtool
+
+from quorate.node.findings.catalogue import FINDINGS
 
 RULES = (DEPLOYED / "alerts.yml").read_text()
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
 MINUTES = 30
-SYNCS = "quorate_log_sync_duration_seconds_bucket"
-GIB = 2**30
 
 
 def growing(per_minute):
@@ -26,24 +27,6 @@ def at_the_end(before, after, minutes=1):
     return " ".join(map(str, [before] * (MINUTES + 1 - minutes) + [after] * minutes))
 
 
-def syncs(slow_of_1000):
-    quick, every = growing(1000 - slow_of_1000), growing(1000)
-    bounds = {"0.001024": quick, "0.131072": quick, "0.262144": every, "+Inf": every}
-    return {f'{SYNCS}{{le="{bound}"}}': values for bound, values in bounds.items()}
-
-
-def disk(free):
-    return {
-        "quorate_disk_free_bytes": steady(free),
-        "quorate_snapshot_size_bytes": steady(GIB),
-        "quorate_log_size_bytes": steady(GIB // 16),
-    }
-
-
-def memory(data, limit):
-    return {"quorate_data_bytes": steady(data), "quorate_maxmemory_bytes": steady(limit)}
-
-
 def nodes(*are_up):
     return {f'up{{instance="{number}"}}': steady(is_up) for number, is_up in enumerate(are_up)}
 
@@ -53,20 +36,10 @@ def of(series, *cases):
 
 
 CASES = {
-    "QuorateNoLeader": of("quorate_raft_has_leader", steady(0), steady(1), at_the_end(1, 0)),
     "QuorateNodeDown": of("up", steady(0), steady(1), at_the_end(1, 0, 2)),
     "QuorateMajorityDown": [nodes(1, 0, 0), nodes(1, 1, 0), nodes(1, 1, 1, 0, 0)],
     "QuorateFrequentElections": of(
         "quorate_raft_leader_changes_total", growing(1), at_the_end(1, 4, 5), at_the_end(90, 1, 5)
-    ),
-    "QuorateFollowerSilent": of(
-        'quorate_raft_follower_in_touch{member="2"}', steady(0), steady(1), at_the_end(1, 0, 2)
-    ),
-    "QuorateFollowerLagging": of(
-        'quorate_raft_follower_lag_entries{member="2"}',
-        growing(1000),
-        steady(50),
-        at_the_end(0, 90_000, 3),
     ),
     "QuorateUnknownOutcomes": [
         *of('quorate_errors_total{code="UNKNOWN"}', at_the_end(0, 1), steady(7)),
@@ -76,28 +49,19 @@ CASES = {
         *of('quorate_errors_total{code="UNAVAILABLE"}', growing(9), at_the_end(0, 500, 3)),
         {'quorate_errors_total{code="WRONGTYPE"}': growing(9)},
     ],
-    "QuorateLimitReached": of(
-        'quorate_limit_refusals_total{limit="work"}', at_the_end(0, 1), steady(7)
-    ),
-    "QuorateSlowDisk": [syncs(20), syncs(5)],
-    "QuorateDiskFilling": [disk(2 * GIB), disk(3 * GIB)],
-    "QuorateSnapshotFailed": of("quorate_snapshot_failed", steady(1), steady(0)),
-    "QuorateSnapshotLost": of("quorate_snapshot_lost", steady(1), at_the_end(0, 1, 3)),
-    "QuorateArchiveBehind": of(
-        "quorate_archive_lag_seconds", growing(60), steady(11), at_the_end(0, 200, 3)
-    ),
-    "QuorateNearMaxmemory": [memory(950, 1000), memory(850, 1000), memory(950, 0)],
     "QuorateProcessorBusy": of("process_cpu_seconds_total", growing(58), growing(40)),
-    "QuorateConnectionsRefused": of(
-        "quorate_refused_connections_total", at_the_end(0, 1), steady(7)
-    ),
-    "QuorateCertificateExpiring": of(
-        'quorate_certificate_expiry_timestamp_seconds{kind="node",subject="node-1"}',
-        steady(29 * 86_400),
-        steady(31 * 86_400),
-    ),
 }
 """For each alert: series with a sample a minute at whose end it fires, then some without it."""
+FINDING_CASES = {
+    "QuorateNoLeader": [
+        *of('quorate_finding{name="no-leader"}', steady(1), steady(0), at_the_end(0, 1)),
+        {'quorate_finding{name="slow-disk"}': steady(1)},
+    ],
+    "QuorateSlowDisk": of('quorate_finding{name="slow-disk"}', steady(1), at_the_end(0, 1, 2)),
+}
+"""The rules of the other findings differ from these only in their names."""
+RELEASED_FINDINGS = """NoLeader FollowerSilent FollowerLagging LimitReached SlowDisk DiskFilling
+SnapshotFailed SnapshotLost ArchiveBehind NearMaxmemory ConnectionsRefused CertificateExpiring"""
 
 
 def of_the_job(series):
@@ -111,9 +75,10 @@ def test_configuration_and_rules_are_valid():
 
 
 @needs_promtool
-@pytest.mark.parametrize("alert", ALERTS)
+@pytest.mark.parametrize("alert", CASES | FINDING_CASES)
 def test_alert_fires_only_when_it_should(alert, tmp_path):
-    assert len(CASES[alert]) > 1
+    cases = (CASES | FINDING_CASES)[alert]
+    assert len(cases) > 1
     firing = f'ALERTS{{alertname="{alert}",alertstate="firing"}}'
     tests = [
         {
@@ -128,7 +93,7 @@ def test_alert_fires_only_when_it_should(alert, tmp_path):
                 }
             ],
         }
-        for number, case in enumerate(CASES[alert])
+        for number, case in enumerate(cases)
     ]
     path = tmp_path / "test.yml"
     path.write_text(json.dumps({"rule_files": [str(DEPLOYED / "alerts.yml")], "tests": tests}))
@@ -137,11 +102,22 @@ def test_alert_fires_only_when_it_should(alert, tmp_path):
 
 def test_rules_name_metrics_that_exist_and_say_what_to_do():
     queries = re.findall(r"expr: (.+)", RULES)
-    assert len(queries) == RULES.count(" action: ") == len(ALERTS) == len(CASES)
+    assert len(queries) == RULES.count(" action: ") == len(set(ALERTS))
     for query in queries:
         check_names(query)
 
 
 def test_alerts_are_documented():
     page = (DEPLOYED.parents[1] / "docs/monitoring.md").read_text()
-    assert re.findall(r"^\| `(Quorate\w+)`", page, re.MULTILINE) == ALERTS
+    assert re.findall(r"^\| `(Quorate\w+)`", page, re.MULTILINE) == list(CASES)
+    assert [*CASES, *map(alert_name, FINDINGS)] == ALERTS
+
+
+def test_generated_rules_and_table_are_current():
+    for path, text in current_texts().items():
+        assert path.read_text() == text, "run `python -m tests.findings_pages`"
+
+
+def test_released_alerts_keep_their_names():
+    """Users route and silence alerts by name."""
+    assert {f"Quorate{name}" for name in RELEASED_FINDINGS.split()} <= set(ALERTS)

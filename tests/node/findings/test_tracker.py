@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 from tests.node.cluster import SECOND, Cluster
 
-from quorate.node.findings.catalogue import FINDINGS, findings_of
+from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import RESTART_S
 from quorate.node.findings.tracker import CALM_US, MAX_ENDS, FindingTracker
 
@@ -21,10 +21,6 @@ def unprotected_status():
 
 def names(findings):
     return [each.name for each in findings]
-
-
-def test_names_are_unique():
-    assert len({each.name for each in FINDINGS}) == len(FINDINGS)
 
 
 def test_a_finding_begins_once_and_ends_once():
