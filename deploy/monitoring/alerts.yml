@@ -73,6 +73,14 @@ groups:
           summary: "{{ $labels.instance }}: the node knows no leader."
           action: "Start a majority of the voters, and let them reach each other's peer addresses; `quorate explain` names those that are missing."
 
+      - alert: QuorateReadsStalled
+        expr: quorate_finding{name="reads-stalled"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the node hears a leader, but cannot complete a read, and sends its clients away."
+          action: "Check the network from the node to the leader, and that its processor keeps up."
+
       - alert: QuorateWritesStalled
         expr: quorate_finding{name="writes-stalled"} == 1
         for: 1m
@@ -152,6 +160,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: all members offer a later level than the cluster has."
           action: "When you no longer want a way back, run `quorate member raise-level`."
+
+      - alert: QuorateReplicaQuarantined
+        expr: quorate_finding{name="replica-quarantined"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's replies or contents differ from those of a majority, so it serves no data."
+          action: "Find out what sets the node apart, such as its memory, processor or libraries, then run `quorate member heal ID`."
+
+      - alert: QuorateReplicasDiffer
+        expr: quorate_finding{name="replicas-differ"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: nodes differ and no majority agrees, so clients may get different answers from them."
+          action: "Start the voters that are down; if none is, choose the wrong node by its data and run `quorate member heal ID`."
+
+      - alert: QuorateReplicaNotCompared
+        expr: quorate_finding{name="replica-not-compared"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's contents were not compared for much longer than `compare-period-s`."
+          action: "Run `quorate compare`, which names the nodes that do not take part."
 
       - alert: QuorateDiskHangs
         expr: quorate_finding{name="disk-hangs"} == 1
@@ -240,3 +272,59 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the node has refused a client at --max-connections in the last 10 minutes."
           action: "Find with `CLIENT LIST` which program has many; if they are needed, raise --max-connections and the limit on open files."
+
+      - alert: QuorateArchiveFailing
+        expr: quorate_finding{name="archive-failing"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node cannot read or write the archive, or another cluster has written it."
+          action: "Correct the store or its credentials before the log outgrows `--archive-hold`."
+
+      - alert: QuorateArchiveBehind
+        expr: quorate_finding{name="archive-behind"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the archive lacks the writes of more than a minute."
+          action: "Unless a snapshot is being copied, the store is too slow or hangs: check it."
+
+      - alert: QuorateArchiveWithoutSnapshots
+        expr: quorate_finding{name="archive-without-snapshots"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: snapshots do not reach the archive, so it only grows, and a restore takes ever longer."
+          action: "Let the store accept large objects in `snapshots/`."
+
+      - alert: QuorateArchiveKeepsOldObjects
+        expr: quorate_finding{name="archive-keeps-old-objects"} == 1
+        for: 1h
+        labels: {severity: notice}
+        annotations:
+          summary: "{{ $labels.instance }}: the node cannot remove what `--archive-keep-days` no longer needs."
+          action: "Allow it to remove objects; it tries again after the next snapshot."
+
+      - alert: QuorateArchiveBegunAnew
+        expr: quorate_finding{name="archive-begun-anew"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: objects that the node saw in the archive are gone, and it writes the archive anew."
+          action: "Mount the share, or put the objects back. If they are lost for good, check what is left with `quorate verify`, and run `quorate acknowledge archive-begun-anew`."
+
+      - alert: QuorateArchiveGap
+        expr: quorate_finding{name="archive-gap"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: some moments cannot be restored from the archive; those before and after them can."
+          action: "If they were written elsewhere, as below a mount point, copy those files into the archive. Otherwise raise `--archive-hold` or give every node `--archive`, and run `quorate acknowledge archive-gap`."
+
+      - alert: QuorateArchiveStopped
+        expr: quorate_finding{name="archive-stopped"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node has archived before, or was restored from an archive, and has no `--archive`."
+          action: "Restart it with `--archive`. If it needs none, run `quorate acknowledge archive-stopped`."

@@ -110,9 +110,9 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             [
                 "node 1 leads term 5",
                 (
-                    "warning: node 1: voter 3 has not answered the leader for 90 s (127.0.0.1:8003: "
-                    "Connection refused): start it, or check the network; if it is lost for ever, run "
-                    "`quorate member remove 3` [follower-silent]"
+                    "warning: node 1: voter 3 has not answered the leader for 90 s (127.0.0.1:"
+                    "8003: Connection refused): start it, or check the network; if it is lost for "
+                    "ever, run `quorate member remove 3` [follower-silent]"
                 ),
                 NO_SPARE,
             ],

@@ -33,6 +33,8 @@ def test_lines_that_are_slow_or_cut(tmp_path):
         observe(leader).sees_end("follower-slow")
         observe(other).sees_end("member-unreachable")
 
+        wait_until_well(leader)
+
         # The disk was quick, so the sync hangs on the event loop, and only the leader can tell.
         with connect(leader) as client:
 
@@ -51,6 +53,17 @@ def test_lines_that_are_slow_or_cut(tmp_path):
         observe(leader).sees_end("follower-silent")
         observe(leader).sees_end("no-spare-voter")
         wait_until_well(leader)
+
+
+def test_a_node_whose_messages_are_lost(tmp_path):
+    with FaultyMachines(tmp_path) as machines:
+        leader, unheard, _ = machines.start()
+        machines.change_line(unheard, leader, Proxy.block)
+        with connect(unheard) as client:
+            client.send(b"GET k\r\n")
+            observe(unheard).sees("reads-stalled")
+        machines.change_line(unheard, leader, Proxy.reset)
+        observe(unheard).sees_end("reads-stalled")
 
 
 def test_nodes_that_are_lost_or_move(tmp_path):

@@ -45,7 +45,7 @@ def test_limits_that_are_near_or_reached(tmp_path):
             observer.sees_end("limit-reached")
             observer.sees_end("connections-refused")
 
-            while cluster.memory_bytes(1) < 96 * 2**20:
+            for _ in range(70):
                 client.call("RPUSH", "list", bytes(1_000_000))
             observer.sees("memory-filling")
             client.call("FLUSHALL")

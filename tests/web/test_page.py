@@ -164,6 +164,18 @@ def test_cluster_whose_disk_hangs_is_not_said_to_serve(browser, tmp_path):
             browser.find(".verdict.good", "nothing is wrong")
 
 
+def test_findings_are_shown_as_text(browser, tmp_path):
+    with running_cluster(tmp_path, nodes=1) as cluster, cluster.connect(1) as client:
+        client.call("ACL", "SETUSER", "<b>shop</b>", "on", ">secret", "~*", "+@all")
+        client.call("AUTH", "<b>shop</b>", "secret")
+        client.call("EVAL", "return string.rep('x', 2^30)", 0)
+        browser.driver.get(f"http://{port_of(cluster).address}/")
+        browser.find(".verdict.warn .finding .badge", "warning: limit-reached")
+        browser.find(".finding p", "last EVAL of user <b>shop</b> at")
+        client.call("CONFIG", "RESETSTAT")
+        browser.find(".verdict.good", "nothing is wrong")
+
+
 def test_login_over_tls_by_keyboard(browser, tmp_path):
     with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.add_http_ports()

@@ -65,6 +65,23 @@ def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 @CLUSTER.finding(
+    "reads-stalled",
+    "critical",
+    cause="the node hears a leader, but cannot complete a read, and sends its clients away",
+    action="check the network from the node to the leader, and that its processor keeps up",
+    delay_s=RESTART_S,
+    is_evident=True,
+    prevents_serving=True,
+    prevents_failover=True,
+)
+def _reads_stalled(status: NodeStatus) -> Iterator[Occurrence]:
+    is_loading = status.snapshot_is_lost or status.snapshot_receiving or status.snapshot_restoring
+    has_excuse = status.leader is None or is_loading or status.is_replaying
+    if status.obstacle == "unconfirmed" and not has_excuse:
+        yield Occurrence("it hears a leader, but no read completes, so it sends its clients away")
+
+
+@CLUSTER.finding(
     "writes-stalled",
     "critical",
     cause="the leader has not committed an entry for 3 s",

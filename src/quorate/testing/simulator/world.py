@@ -23,6 +23,7 @@ from quorate.testing.checker.transactions import (
     check_transactions,
 )
 from quorate.testing.simulator.admin_logins import AdminLogins
+from quorate.testing.simulator.alarms import describe_alarm
 from quorate.testing.simulator.clients import (
     LARGE_VALUE_PAUSE_US,
     LARGEST_VALUE_BYTES,
@@ -530,6 +531,8 @@ class World:
             size = server.node.status().raft_state_bytes
             if max_raft_state != NEVER and size > 2 * max_raft_state + _MIN_RAFT_STATE:
                 return f"the log of node {server.id} has {size} bytes"
+            if alarm := describe_alarm(server.node.status()):
+                return alarm
         return "the logs differ in length" if len(applied) > 1 else ""
 
     def _draw_slices(self, node: NodeId) -> DrawnSlices | None:
