@@ -185,6 +185,22 @@ groups:
           summary: "{{ $labels.instance }}: the node's contents were not compared for much longer than `compare-period-s`."
           action: "Run `quorate compare`, which names the nodes that do not take part."
 
+      - alert: QuorateDateDiffers
+        expr: quorate_finding{name="date-differs"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the cluster's date differs from the clocks of a majority, so keys that are given a date expire too early or too late."
+          action: "If the clocks are right, run `quorate date --correct`; else set them."
+
+      - alert: QuorateClockDiffers
+        expr: quorate_finding{name="clock-differs"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's clock differs from those of the other nodes. After an outage, the cluster needs a majority of right clocks to find the date."
+          action: "Set the clock of its machine, and keep it set with NTP."
+
       - alert: QuorateDiskHangs
         expr: quorate_finding{name="disk-hangs"} == 1
         for: 1m
