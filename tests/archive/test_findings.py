@@ -152,6 +152,24 @@ def test_store_that_fails_for_all_objects_or_for_snapshots(start_cluster, tmp_pa
     observer.sees_end("archive-without-snapshots")
 
 
+def test_archive_that_lacks_the_last_minute(machines, tmp_path):
+    """The node's log no longer begins with entry 1, and the store takes no snapshot."""
+    node, snapshots = machines.new(1), tmp_path / "archive" / "c" / "snapshots"
+    options = ("--initialize=c", f"--member=1={node.peer},{node.client}", *SMALL_LOG)
+    observer = Observer(node.client, lambda: node.log)
+    node.start(*options)
+    eventually(lambda: (s := node.status()) and s.leader, "it leads")
+    observer.run("shell", text=f"SET key {'x' * 50_000}\n" * 20)
+    node.stop()
+    snapshots.parent.mkdir(parents=True)
+    snapshots.symlink_to(tmp_path / "missing")
+    node.start(*options, f"--archive={tmp_path / 'archive'}")
+    eventually(lambda: (s := node.status()) and s.archive.lag_ms > 30_000, "half a minute passes")
+    observer.sees("archive-behind")
+    snapshots.unlink()
+    observer.sees_end("archive-behind")
+
+
 def test_restored_cluster_without_an_archive(start_cluster, machines, tmp_path):
     folder = tmp_path / "archive"
     cluster = start_cluster(nodes=1, serve_options=(*SMALL_LOG, f"--archive={folder}"))

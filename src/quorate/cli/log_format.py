@@ -19,6 +19,8 @@ from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.log_lines import LineFormat, json_line, text_line
 
 LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
+IS_RUNNING = "quorate.is_running"
+"""In the `meta` of a context: a running node reads its options again, and keeps its log."""
 LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
 _LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
 """The beginnings of the lines that the `quorate` command prints."""
@@ -34,9 +36,9 @@ def anticipate_log_format(arguments: Sequence[str], environment: Mapping[str, st
         _print_as_json()
 
 
-def use_log_format(_ctx: click.Context, _parameter: click.Parameter, name: str) -> str:
+def use_log_format(ctx: click.Context, _parameter: click.Parameter, name: str) -> str:
     """Applies the format to errors in the other options; a callback for an eager option."""
-    if name == "json":
+    if name == "json" and not ctx.meta.get(IS_RUNNING):
         _print_as_json()
     return name
 

@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 import click
@@ -15,7 +16,14 @@ from click.core import ParameterSource
 from quorate.cli.config_file import use_config_file
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.failed_command import advice_of_node
-from quorate.cli.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
+from quorate.cli.log_format import (
+    IS_RUNNING,
+    LOG_FORMAT_VARIABLE,
+    LOG_FORMATS,
+    start_log,
+    use_log_format,
+)
+from quorate.cli.next_start import NextStartReader
 from quorate.cli.parameters import NodeNumber, Seconds, Size, WholeNumber
 from quorate.cli.rejoining import run_rejoining
 from quorate.cli.serve_options import (
@@ -44,9 +52,18 @@ _SNAPSHOTS = SnapshotSettings()
 _ONE_HOUR_MS = 3_600_000
 _STOP_MARGIN_S = 6.0
 """When standard input has closed, the process may take this much longer than an orderly stop."""
+_ARGUMENTS = "quorate.arguments"
 
 
-@click.command(context_settings={"show_default": True})
+class _ServeCommand(click.Command):
+    """Keeps its arguments, so that a running node can check its next start."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[_ARGUMENTS] = tuple(args)
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_ServeCommand, context_settings={"show_default": True})
 @click.option(
     "--config",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -351,6 +368,8 @@ def serve(
     make_threads_small()
     start_log(log_format)
     config = _config_of(ctx)
+    reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
+    config = msgspec.structs.replace(config, read_next_start=reader)
     if stop_with_stdin:
         timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
         stopper = threading.Thread(
@@ -381,6 +400,19 @@ def _config_of(ctx: click.Context) -> ServerConfig:
         return fitted_server_config(msgspec.convert(ctx.params, ServeOptions), given=given)
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
+
+
+def _files_of(ctx: click.Context) -> list[Path]:
+    return [
+        Path(ctx.params[name]) for name in ("config", "admin_password_file") if ctx.params[name]
+    ]
+
+
+def _read_again(arguments: tuple[str, ...]) -> tuple[ServerConfig, list[Path]]:
+    with click.Context(serve) as ctx:
+        ctx.meta[IS_RUNNING] = True
+        serve.parse_args(ctx, list(arguments))
+        return _config_of(ctx), _files_of(ctx)
 
 
 def _stop_when_stdin_closes(timeout_s: float) -> None:

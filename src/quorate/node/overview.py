@@ -19,6 +19,7 @@ from quorate.node.serving.healing import Healing
 from quorate.node.status import (
     LINK_NOT_MADE,
     ArchiveStatus,
+    FileProblem,
     LinkStatus,
     MemberStatus,
     NodeInfo,
@@ -67,6 +68,7 @@ class Overview:
         describe_archive: set by the runtime of a node that has one.
         refusals: set by the node.
         disk: set by the node.
+        list_file_problems: set by the runtime.
         former_archive: set by the runtime; see `NodeStatus`.
         acknowledge: set by the runtime; ends a finding, and returns whether the node had it.
         read_origin: set by the node; returns the cluster's origin once that is final.
@@ -94,6 +96,7 @@ class Overview:
         self.disk = DiskMeter()
         self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
         self.obstacle = ""
+        self.list_file_problems: Callable[[], tuple[FileProblem, ...]] = tuple
         self.former_archive = ""
         self.acknowledge: Callable[[str], bool] = lambda _finding: False
         self.quarantine: Quarantine | None = None
@@ -222,6 +225,7 @@ class Overview:
             build=info.build,
             tls_mode=info.tls_mode,
             certificates=info.list_certificates(),
+            file_problems=self.list_file_problems(),
             archive=self.describe_archive(),
             refusals=self.refusals.list_recent(now),
             refused_connections=self.refusals.count_recent_connections(now),

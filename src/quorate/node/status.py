@@ -10,8 +10,8 @@ from quorate.node.comparison.status import ComparisonStatus
 from quorate.node.refusals import RefusalStatus
 from quorate.storage.quarantine import Quarantine
 
-EXPIRY_WARNING_DAYS = 30
-"""How long before the end of a certificate the warnings begin."""
+EXPIRY_WARNING_MS = 30 * 86_400_000
+"""How long before the end of a certificate the warnings begin, at most."""
 LINK_NOT_MADE = "it was not made yet"
 """The trouble of a link before the first attempt has ended."""
 
@@ -91,12 +91,35 @@ class CertificateStatus(msgspec.Struct, frozen=True):
         subject: its name; for revocations, that of their authority.
         file: from which it was read.
         expires_ms: the end of its validity, in milliseconds since 1970.
+        warning_ms: how long before that it should have been renewed; 0 if nothing may need it.
+        is_needed: whether the node's own certificate depends on it; a bundle may have others.
     """
 
     kind: str
     subject: str
     file: str
     expires_ms: int
+    warning_ms: int = EXPIRY_WARNING_MS
+    is_needed: bool = True
+
+    def is_due(self, date_ms: int) -> bool:
+        """Whether an operator has to renew it at this date."""
+        left_ms = self.expires_ms - date_ms
+        return left_ms < self.warning_ms and (self.is_needed or left_ms > 0)
+
+
+class FileProblem(msgspec.Struct, frozen=True):
+    """Something that is wrong with a file or secret of a running node.
+
+    Attributes:
+        kind: `data`, `options`, `tls`, `password` or `peer`.
+        text: what is wrong; it has no secret.
+        peer: for the kind `peer`, the node with which a TLS handshake fails.
+    """
+
+    kind: str
+    text: str
+    peer: int | None = None
 
 
 class ArchiveStatus(msgspec.Struct, frozen=True):
@@ -219,6 +242,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: its own first; none without TLS.
+        file_problems: what its next start or its next connection would meet.
         archive: None without `--archive`.
         former_archive: without `--archive`, where its data was archived before, if anywhere.
         refusals: the limits at which it has refused commands lately.
@@ -285,6 +309,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     build: str = "interpreted"
     tls_mode: str = "off"
     certificates: tuple[CertificateStatus, ...] = ()
+    file_problems: tuple[FileProblem, ...] = ()
     archive: ArchiveStatus | None = None
     former_archive: str = ""
     durable_index: int | None = None

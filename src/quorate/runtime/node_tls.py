@@ -5,11 +5,12 @@ import contextlib
 import logging
 import ssl
 from collections.abc import Callable
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from quorate.clerk.addresses import parse_address
-from quorate.node.status import EXPIRY_WARNING_DAYS, CertificateStatus
+from quorate.node.findings.files import format_end
+from quorate.node.status import CertificateStatus
+from quorate.runtime.background import in_background
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.process_setup import report_failure
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
@@ -34,6 +35,7 @@ class NodeTls:
     Attributes:
         settings: as given.
         contexts: for new connections.
+        problem: why the files cannot be used as they are now; empty if they can.
     """
 
     def __init__(self, settings: TlsSettings, node: int, peer_address: str) -> None:
@@ -43,6 +45,7 @@ class NodeTls:
         self._cluster_id = ""
         self._contents = self._read_contents()
         self.contexts = self._load()
+        self.problem = ""
         self._is_reload_due = asyncio.Event()
         self._next_warning_ms = 0
         self._watching: asyncio.Task[None] | None = None
@@ -88,7 +91,7 @@ class NodeTls:
             self._watching.cancel()
 
     async def _watch(self, on_change: Callable[[], None]) -> None:
-        last_problem = logged_problem = ""
+        last_problem = ""
         while True:
             self._warn_of_expiry()
             with contextlib.suppress(TimeoutError):
@@ -101,21 +104,23 @@ class NodeTls:
                     on_change()
             except CertificateError as error:
                 # Certificate and key are replaced one after the other, so one failure is normal.
-                if is_forced or str(error) == last_problem != logged_problem:
-                    logged_problem = str(error)
+                if is_forced or str(error) == last_problem != self.problem:
+                    self.problem = str(error)
                     log.warning("TLS goes on with its former files: %s", error)
                 last_problem = str(error)
             else:
-                last_problem = logged_problem = ""
+                last_problem = self.problem = ""
 
     async def _use_new_files(self, *, is_forced: bool) -> bool:
-        contents = await asyncio.to_thread(self._read_contents)
+        contents = await in_background(self._read_contents)
         if contents == self._contents and not is_forced:
             return False
-        self.contexts = await asyncio.to_thread(self._load)
+        self.contexts = await in_background(self._load)
         self._contents, self._next_warning_ms = contents, 0
         own = self.contexts.statuses[0]
-        log.info("the files for TLS were read anew: %s is valid until %s", own.file, _end_of(own))
+        log.info(
+            "the files for TLS were read anew: %s is valid until %s", own.file, format_end(own)
+        )
         return True
 
     def _read_contents(self) -> list[bytes]:
@@ -147,16 +152,12 @@ class NodeTls:
         if now_ms < self._next_warning_ms:
             return
         for status in self.contexts.statuses:
-            if status.expires_ms - now_ms < EXPIRY_WARNING_DAYS * _DAY_MS:
+            if status.is_due(now_ms):
                 self._next_warning_ms = now_ms + _DAY_MS
                 log.warning(
                     "%s (%s) %s %s: renew it. New connections fail from then on",
                     status.file,
                     status.subject,
                     "expires" if status.expires_ms > now_ms else "expired",
-                    _end_of(status),
+                    format_end(status),
                 )
-
-
-def _end_of(status: CertificateStatus) -> str:
-    return f"{datetime.fromtimestamp(status.expires_ms // 1000, UTC):%Y-%m-%d %H:%M} UTC"

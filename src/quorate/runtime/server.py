@@ -38,6 +38,8 @@ from quorate.runtime.clock_exchange import reading_clocks
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.file_checks.next_start import ReadNextStart
+from quorate.runtime.file_checks.watch import FileWatch
 from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
     ACCESS_ADVICE,
@@ -108,6 +110,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
         archive: None for no archive.
         memory: what the process may use; `settings` are within that.
+        read_next_start: reads the options again; None if they come from no command line.
     """
 
     node: NodeId
@@ -126,6 +129,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     exposure: str = ""
     archive: ArchiveSettings | None = None
     memory: Memory = UNKNOWN_MEMORY
+    read_next_start: ReadNextStart | None = None
 
     @property
     def segment_size(self) -> int:
@@ -330,6 +334,7 @@ async def _run(
     with (
         _maintaining_tls(config, tls, node, links),
         reading_clocks(node, links),
+        FileWatch(node, store, tls, config.read_next_start, connect_address).running(),
         logging_findings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):
@@ -575,13 +580,14 @@ async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, sto
         )
     # Checked first, because opening the store writes: it counts the start.
     identity = load_identity(disk)
-    _check_identity(config, identity)
+    check_identity(config, identity)
     if tls is not None:
         tls.set_cluster(identity.cluster_id)
     return Store.open(disk, segment_size=config.segment_size)
 
 
-def _check_identity(config: ServerConfig, identity: Identity) -> None:
+def check_identity(config: ServerConfig, identity: Identity) -> None:
+    """Raises `StartError` if the options contradict the data directory."""
     if identity.node != config.node:
         raise StartError(
             f"{config.data_dir} is the data directory of node {identity.node}, not of node "

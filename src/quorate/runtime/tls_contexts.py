@@ -1,8 +1,6 @@
 """Makes the TLS contexts of a node from its files, and checks that they work."""
 
 import ssl
-from collections.abc import Iterator
-from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -10,6 +8,7 @@ from cryptography import x509
 
 from quorate.node.status import CertificateStatus
 from quorate.runtime.authority import parse_revocation_lists
+from quorate.runtime.certificate_statuses import certificate_statuses
 from quorate.runtime.system_errors import cause_of
 from quorate.runtime.tls_session import TlsSession, describe_distrust, describe_failure
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
@@ -49,11 +48,8 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
     Raises:
         CertificateError: one cannot be used, or a node with the same files would refuse this one.
     """
-    statuses = [*_certificates(files.cert, first="node"), *_certificates(files.ca)]
-    revoked: set[Serial] = set()
-    if files.crl is not None:
-        revoked, of_lists = _revocations(files.crl)
-        statuses += of_lists
+    presented, trusted = _certificates(files.cert), _certificates(files.ca)
+    revoked, revocations = (set(), []) if files.crl is None else _revocations(files.crl)
     from_clients, from_peers = _context(files, is_server=True), _context(files, is_server=True)
     to_peers, as_client = _context(files, is_server=False), _context(files, is_server=False)
     to_peers.check_hostname = False
@@ -62,6 +58,9 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
     from_browsers = _context(files, is_server=True)
     from_browsers.verify_mode = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
     own = _meet_itself(TlsSession(to_peers), TlsSession(from_peers), files)
+    statuses = certificate_statuses(
+        files, presented, trusted, revocations, authenticates_clients=authenticates_clients
+    )
     return TlsContexts(
         from_clients,
         from_browsers,
@@ -123,38 +122,35 @@ def _meet_itself(client: TlsSession, server: TlsSession, files: TlsFiles) -> Cer
     return server.certificate()
 
 
-def _certificates(path: Path, *, first: str = "authority") -> Iterator[CertificateStatus]:
+def _certificates(path: Path) -> list[x509.Certificate]:
     content = _read(path)
     try:
-        for place, held in enumerate(x509.load_pem_x509_certificates(content)):
-            kind = "authority" if place else first
-            yield _status(kind, held.subject, path, held.not_valid_after_utc)
+        certificates = x509.load_pem_x509_certificates(content)
+        for held in certificates:  # shows damage in the parts that are parsed at their first use
+            _ = held.subject.rfc4514_string(), held.issuer.rfc4514_string()
+            _ = held.not_valid_before_utc, held.not_valid_after_utc
     except _DAMAGE as error:
         raise CertificateError(f"{path} has to hold certificates in PEM format") from error
+    return certificates
 
 
-def _revocations(path: Path) -> tuple[set[Serial], list[CertificateStatus]]:
-    """Returns the revoked certificates, and when the lists in this file expire."""
+def _revocations(path: Path) -> tuple[set[Serial], list[x509.CertificateRevocationList]]:
+    """Returns the revoked certificates, and the lists in this file."""
     content = _read(path)
     problem = f"{path} has to hold lists of revocations (version 2) in PEM format, and nothing else"
     if b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there
         raise CertificateError(problem)
     revoked: set[Serial] = set()
-    statuses = []
     try:
-        for revocations in parse_revocation_lists(content):
+        lists = parse_revocation_lists(content)
+        for revocations in lists:
             issuer = frozenset(str(part.value) for part in revocations.issuer)
             revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
-            if expires := revocations.next_update_utc:
-                statuses.append(_status("revocations", revocations.issuer, path, expires))
+            _ = revocations.issuer.rfc4514_string()
+            _ = revocations.last_update_utc, revocations.next_update_utc
     except _DAMAGE as error:
         raise CertificateError(problem) from error
-    return revoked, statuses
-
-
-def _status(kind: str, name: x509.Name, path: Path, expires: datetime) -> CertificateStatus:
-    shown = str(path).encode(errors="replace").decode()  # JSON has no room for other bytes
-    return CertificateStatus(kind, name.rfc4514_string(), shown, int(expires.timestamp()) * 1000)
+    return revoked, lists
 
 
 def _read(path: Path) -> bytes:

@@ -128,6 +128,12 @@ def _parts(data: bytes | memoryview) -> list[memoryview]:
     return [view[start : start + RECORD_BYTES] for start in range(0, len(view), RECORD_BYTES)]
 
 
+def is_about_certificate(error: ssl.SSLError) -> bool:
+    """Whether one side does not trust the certificate of the other."""
+    reason = str(getattr(error, "reason", ""))
+    return "CERTIFICATE" in reason or reason.endswith(("ALERT_UNKNOWN_CA", "ALERT_DECRYPT_ERROR"))
+
+
 def describe_failure(error: ssl.SSLError) -> str:
     """Returns what has failed with the other side. The same cause always has the same text."""
     if isinstance(error, ssl.SSLCertVerificationError):

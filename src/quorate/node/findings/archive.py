@@ -19,13 +19,18 @@ MAX_LAG_MS = 60_000
 @ARCHIVE.finding(
     "archive-failing",
     "warning",
-    cause="the node cannot read or write the archive, or another cluster has written it",
+    cause="the node cannot list, write or remove objects, or the archive is another cluster's",
     action="correct the store or its credentials before the log outgrows `--archive-hold`",
 )
 def _failing(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
     if archive is not None and archive.trouble and archive.failed_work == "log":
         yield Occurrence(f"it cannot archive: {archive.trouble}")
+    if archive is not None and archive.trouble and archive.failed_work == "removal":
+        yield Occurrence(
+            f"it cannot remove old objects from the archive: {archive.trouble}",
+            action="allow it to remove objects; it tries again after the next snapshot",
+        )
 
 
 @ARCHIVE.finding(
@@ -54,18 +59,6 @@ def _without_snapshots(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
     if archive is not None and archive.trouble and archive.failed_work == "snapshot":
         yield Occurrence(f"it cannot archive a snapshot: {archive.trouble}")
-
-
-@ARCHIVE.finding(
-    "archive-keeps-old-objects",
-    "notice",
-    cause="the node cannot remove what `--archive-keep-days` no longer needs",
-    action="allow it to remove objects; it tries again after the next snapshot",
-)
-def _keeps_old_objects(status: NodeStatus) -> Iterator[Occurrence]:
-    archive = status.archive
-    if archive is not None and archive.trouble and archive.failed_work == "removal":
-        yield Occurrence(f"it cannot remove old objects from the archive: {archive.trouble}")
 
 
 @ARCHIVE.finding(
