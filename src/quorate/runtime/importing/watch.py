@@ -19,8 +19,9 @@ from quorate.runtime.importing.reports import ImportFailedError
 from quorate.runtime.importing.source import FIRST_REPLY_S, Source, fields_of
 
 POLL_S = 0.2
-SENTINEL_DELAY_S = 30.0
-"""Within this time after it has promoted a replica, Sentinel makes the old master a replica."""
+SENTINEL_DELAY_S = 60.0
+"""Within this time after it has promoted a replica, Sentinel makes the old master a replica. It may
+first wait 30 s for the import, until it has found that unreachable."""
 MAX_DEPARTED_REPLICAS = 100
 
 _QUESTIONS = [[b"info", b"server"], [b"info", b"replication"]]
