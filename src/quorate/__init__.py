@@ -42,6 +42,7 @@ from quorate.clerk.errors import (
     TooManyCallsError,
     TooManySessionsError,
     UnavailableError,
+    WrongClusterError,
 )
 from quorate.clerk.pending import Pending
 from quorate.clerk.settings import ClerkSettings
@@ -94,6 +95,7 @@ __all__ = [
     "TooManySessionsError",
     "Transaction",
     "UnavailableError",
+    "WrongClusterError",
 ]
 
 __version__: str

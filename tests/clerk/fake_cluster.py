@@ -124,6 +124,8 @@ class FakeCluster:
 
     def execute(self, request):
         match request:
+            case [b"QUORATE.IDENTITY"]:
+                return b"*5\r\n$4\r\nfake\r\n$1\r\n1\r\n:1\r\n:1\r\n*0\r\n"
             case [b"QUORATE.LEADER"]:
                 return self.leader
             case [b"QUORATE.SERVERS"]:

@@ -2,7 +2,8 @@
 
 Each method reports one event and returns the core's output as lines: `connect` and `disconnect` are
 orders to the driver, `> ...` is a request, and `1 = ...` is the outcome of call 1. Unless a test
-names a connection, the event concerns the one that the core made or sent a request on last.
+names a connection, the event concerns the one that the core made or sent a request on last. Each
+server tells its cluster by itself, and that query is not shown.
 """
 
 import random
@@ -13,11 +14,13 @@ from quorate.clerk.operations import append, get, put
 from quorate.clerk.requests import Ticket
 from quorate.clerk.settings import ClerkSettings
 from quorate.kv.replies import ErrorReply
+from quorate.wire.cluster_identity import IDENTITY_COMMAND
 
 SERVERS = ("a:1", "b:1", "c:1")
 FIXED = ClerkSettings(learns_servers=False)
 """The Clerk uses only the servers that it was given."""
 OK = b"OK"
+IDENTITY = [b"own", b"1", 1, 0, []]
 
 
 class ScriptedClerk:
@@ -29,6 +32,9 @@ class ScriptedClerk:
         self.connection = 0
         self.servers = {}
         self.errors = {}
+        self.logging_in = set()
+        self.clusters = {}
+        """Replies to `QUORATE.IDENTITY` by server, where they are not `IDENTITY`."""
 
     def call(self, operation, timeout=None):
         deadline = None if timeout is None else self.now + round(timeout * 1_000_000)
@@ -59,8 +65,15 @@ class ScriptedClerk:
 
     def reply(self, *replies, connection=None):
         for reply in replies:
-            self.core.received(self.number_of(connection), reply, self.now)
+            number = self.number_of(connection)
+            self.core.received(number, reply, self.now)
+            if number in self.logging_in:
+                self.logging_in.remove(number)
+                self.tell_cluster(number)
         return self.drain()
+
+    def tell_cluster(self, number):
+        self.core.received(number, self.clusters.get(self.servers[number], IDENTITY), self.now)
 
     def refuse(self, text):
         code, _, rest = text.partition(" ")
@@ -96,13 +109,23 @@ class ScriptedClerk:
         for number, requests in ready.requests.items():
             assert number in self.servers
             self.connection = number
-            lines += [f"> {b' '.join(request).decode()}" for request in requests]
+            lines += [
+                f"> {b' '.join(request).decode()}"
+                for request in requests
+                if request != (IDENTITY_COMMAND,)
+            ]
         for outcome in ready.outcomes:
             if isinstance(outcome.result, ClerkError):
                 self.errors[outcome.ticket] = outcome.result
                 lines.append(f"{outcome.ticket} = {type(outcome.result).__name__}")
             else:
                 lines.append(f"{outcome.ticket} = {outcome.result!r}")
+        for number, requests in ready.requests.items():
+            if requests[0] == (IDENTITY_COMMAND,):
+                self.tell_cluster(number)
+                lines += self.drain()
+            elif requests[0][0] == b"AUTH" and (IDENTITY_COMMAND,) in requests:
+                self.logging_in.add(number)
         return lines
 
     def reconnect(self, to="b:1"):

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.clerk.scripted_clerk import IDENTITY
 
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.errors import ClerkError, NotExecutedError, OutcomeUnknownError
@@ -43,6 +44,8 @@ class Model:
 
     def execute(self, request):
         match request:
+            case (b"QUORATE.IDENTITY",):
+                return IDENTITY
             case (b"QUORATE.SESSION",):
                 self.last_session += 1
                 self.sessions[self.last_session] = Session()

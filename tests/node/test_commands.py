@@ -135,6 +135,7 @@ def test_every_command_is_tested():
     elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK", "QUORATE.BACKUP"}
     elsewhere |= {"QUORATE.BATCH", "QUORATE.CLUSTER", "QUORATE.OPEN", "QUORATE.WATCH"}
     elsewhere |= {"QUORATE.ACKNOWLEDGE", "QUORATE.BUSY", "QUORATE.COMPARE"}
+    elsewhere |= {"QUORATE.IDENTITY"}
     elsewhere |= {
         "QUORATE.EXEC",
         "QUORATE.READ",

@@ -255,13 +255,6 @@ def test_session_of_an_earlier_cluster_is_not_taken_for_another():
     assert Driver(cluster, known=old.known).call("INCR n") == [3]
 
 
-def test_learned_address_of_another_cluster_is_not_used():
-    known = KnownCluster(("a:1",))
-    assert known.learn("a:1", b"ours", 1, ["b:1"])
-    assert not known.learn("b:1", b"theirs", 9, ["c:1"])
-    assert known.addresses() == ["a:1", "b:1"]
-
-
 def test_earlier_level_is_refused_with_advice():
     with pytest.raises(NotExecutedError, match=r"^this client needs .* raise-level"):
         Driver(started(levels=Levels(1, 5))).call("INCR n")

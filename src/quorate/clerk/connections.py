@@ -8,6 +8,8 @@ After a write that timed out at a server, the Clerk asks that server again befor
 it may still be working on the write: a large value takes long on a slow line, and another server
 would have to start over. It leaves a server that no longer knows a leader.
 
+Servers of other clusters are left at their greeting; see `cluster_pin`.
+
 This module sends and answers the Clerk's own queries, and does not know what other requests mean.
 """
 
@@ -16,8 +18,17 @@ from collections.abc import Sequence
 
 from quorate.clerk.addresses import parse_address
 from quorate.clerk.admission import Admission
-from quorate.clerk.errors import AccessError, NoPermissionError, TlsError, access_error_of
+from quorate.clerk.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
+from quorate.clerk.errors import (
+    AccessError,
+    NoPermissionError,
+    NotExecutedError,
+    TlsError,
+    access_error_of,
+)
 from quorate.clerk.link import (
+    IDENTITY_QUERIES,
+    IDENTITY_QUERY,
     LEADER_QUERY,
     SERVERS_QUERY,
     Attempt,
@@ -32,6 +43,7 @@ from quorate.clerk.requests import Arguments, ClerkRequest, ClusterQuery, Fence,
 from quorate.clerk.servers import Aim, ServerChoice
 from quorate.clerk.settings import ClerkSettings
 from quorate.kv.replies import ErrorReply
+from quorate.wire.cluster_identity import parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
 
 PROGRESS_CHECK_US = 1_000_000
@@ -63,6 +75,11 @@ class ServerConnections:
     def __init__(self, servers: ServerChoice, settings: ClerkSettings, login: Arguments) -> None:
         self.last_failure: str | None = None
         """For people: the last failure since a request succeeded."""
+        self.pin = ClusterPin()
+        """The cluster that the Clerk stays with."""
+        self._search = ClusterSearch(self.pin, servers.seeds)
+        self._awaits_identity = False  # the cluster has none, and its servers will tell one
+        self._has_work = False
         self._servers = servers
         self._settings = settings
         self._login = login
@@ -96,7 +113,7 @@ class ServerConnections:
             self._outgoing[number] = [*self._probes[number].requests]
         attempt = self._attempts.get(number)
         if isinstance(attempt, Connecting):
-            queries = self._queries()
+            queries = (IDENTITY_QUERY, *self._queries())
             login_delay_us = LOGIN_DELAY_US if self._login else 0
             self._attempts[number] = Greeting(
                 number=number,
@@ -156,7 +173,12 @@ class ServerConnections:
         link.is_new_leader = False
         if not isinstance(request, ClusterQuery):
             return request
-        if self._learn(request, reply, at=link.server) and link is self._current:
+        if request is IDENTITY_QUERY:
+            answer = parse_identity_reply(reply)
+            if answer is not None and not self.pin.admits(answer.cluster):
+                self._mark_failed(link, f"it belongs to cluster {answer.cluster} now")
+            self._awaits_identity = answer is not None and not answer.cluster.identity
+        elif self._learn(request, reply, at=link.server) and link is self._current:
             if request is SERVERS_QUERY:  # this server is no longer part of the cluster
                 self.retire(number, now)
             else:
@@ -178,19 +200,31 @@ class ServerConnections:
         if greeting.awaits_login or refusal not in {None, NoPermissionError}:
             self._attempt_failed(greeting, str(reply), now, refusal)
             return
-        self._servers.mark_reachable(server)
+        if greeting.ignored_replies:
+            greeting.ignored_replies -= 1
+            return
         query = greeting.queries.popleft()
+        if query in IDENTITY_QUERIES:
+            self._cluster_told(greeting, query, reply, now)
+            return
+        self._servers.mark_reachable(server)
         if query is SERVERS_QUERY:
             greeting.is_removed = self._learn(query, reply, at=server)
-            return
+        else:
+            self._leader_told(greeting, reply, now)
+
+    def _leader_told(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
+        """Ends a greeting: its server serves, stands by or is left."""
+        server = greeting.server
         is_cut_off = greeting.aim is Aim.RESUME and _leader_in(reply) is None
         if _leader_in(reply) == server:
             greeting.aim = Aim.LEADER
         if greeting.is_removed or is_cut_off:
             self._drop(greeting)
+            self._search.note_failure(server, now)
             self._next_attempt_at = now + self._servers.next_wait_us()
         elif self._current is None and self._standby is None:
-            if self._learn(query, reply, at=server):
+            if self._learn(LEADER_QUERY, reply, at=server):
                 self._stand_by(greeting, now)
             else:
                 self._serve(greeting, now)
@@ -201,6 +235,42 @@ class ServerConnections:
             if self._standby is not None:
                 self._servers.return_turn(server)
                 self._serve(self._standby, now)
+
+    def _cluster_told(
+        self, greeting: Greeting, query: ClusterQuery, reply: ReceivedReply, now: int
+    ) -> None:
+        """Ends an attempt unless its server belongs to the Clerk's cluster."""
+        answer, own, moves = parse_identity_reply(reply), self.pin.cluster, self.pin.moves
+        objection = None
+        if answer is not None:
+            objection = self._search.objection(greeting.server, answer, self._servers.known, now)
+        elif reply is None:
+            objection = HAS_NO_DATA
+        elif query is not IDENTITY_QUERIES[-1]:
+            queries = (IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1], *greeting.queries)
+            greeting.ignored_replies, greeting.queries = len(greeting.queries), deque(queries)
+            greeting.deadline += self._settings.connect_timeout_us
+            outgoing = self._outgoing.setdefault(greeting.number, [])
+            outgoing += [each.arguments() for each in queries]
+        elif own is not None and own.is_always_known:  # this user may not ask for its name
+            objection = f"it is of an earlier release, so it does not belong to cluster {own}"
+        if objection is not None:
+            self._attempt_failed(greeting, objection, now)
+        elif answer is not None and query is IDENTITY_QUERY:
+            self._awaits_identity = not answer.cluster.identity
+        if self.pin.moves != moves:
+            self._leave_cluster(but=greeting)
+
+    def _leave_cluster(self, *, but: Greeting) -> None:
+        """Lets nothing more go to the predecessor of the Clerk's cluster, or come from there."""
+        self._servers.forget_cluster()
+        for attempt in list(self._attempts.values()):
+            if attempt is not but:
+                self._drop(attempt)
+
+    def take_left(self, now: int) -> Unanswered:
+        """Ends the connections that served before `pin.moves` has changed."""
+        return [each for link in list(self._links.values()) for each in self._end(link, now)]
 
     def _learn(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
         """Notes the answer of the server `at`; returns whether to use another server instead."""
@@ -213,7 +283,8 @@ class ServerConnections:
         """The queries to send; the leader's comes last, since its answer may end the attempt."""
         return (SERVERS_QUERY, LEADER_QUERY) if self._settings.learns_servers else (LEADER_QUERY,)
 
-    def request_succeeded(self) -> None:
+    def request_succeeded(self, now: int) -> None:
+        self.pin.served_at = now
         self.last_failure = None
         self._servers.request_succeeded()
 
@@ -250,6 +321,8 @@ class ServerConnections:
 
     def _end(self, link: Serving, now: int) -> Unanswered:
         del self._links[link.number]
+        if link.is_failed or link.in_flight:
+            self._search.note_failure(link.server, now)
         self._close_connection(link.number)
         if link is self._current:
             self._current = None
@@ -326,14 +399,17 @@ class ServerConnections:
 
     # ------------------------------------------------------------------ what to do
 
-    def take_denial(self) -> AccessError | None:
-        """Returns the error for all calls, once, if no server lets the Clerk in."""
+    def take_denial(self, now: int) -> NotExecutedError | None:
+        """Returns the error for all calls, once, if no server of its cluster lets the Clerk in."""
         if self._links or self._standby is not None:
             return None
-        return self._admission.take_denial(self._servers.known)
+        known = self._servers.known
+        return self._search.take_error(known, now) or self._admission.take_denial(known)
 
     def advance(self, now: int, *, has_work: bool) -> Unanswered:
         """Ends and begins connections as is due; returns the requests to send again."""
+        if has_work and not self._has_work:
+            self._search.resume(now)
         unanswered: list[ClerkRequest] = []
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
@@ -342,6 +418,7 @@ class ServerConnections:
             if not probe.is_needed or probe.link.number not in self._links:
                 del self._probes[number]
                 self._close_connection(number)
+        self._has_work = has_work
         if not has_work:
             self._admission.reset()  # the next call may come much later
         elif self._current is None and now >= self._next_attempt_at:
@@ -367,6 +444,8 @@ class ServerConnections:
         if now - link.asked_leader_at >= self._settings.leader_check_us:
             link.asked_leader_at = now
             queries = self._queries()
+            if self._awaits_identity:
+                queries = (IDENTITY_QUERY, *queries)
             link.in_flight += queries
             outgoing += [query.arguments() for query in queries]
 
@@ -437,6 +516,8 @@ class ServerConnections:
         self, attempt: Attempt, failure: str, now: int, refusal: type[AccessError] | None = None
     ) -> None:
         self._drop(attempt)
+        if refusal is None:
+            self._search.note_failure(attempt.server, now)
         if attempt.aim is Aim.LEADER:
             self._servers.mark_leader_unreachable(attempt.server)
         self._servers.mark_unreachable(attempt.server)

@@ -23,7 +23,6 @@ from quorate.clerk.backoff import Backoff
 from quorate.clerk.connections import ServerConnections, Unanswered
 from quorate.clerk.deadlines import Deadlines
 from quorate.clerk.errors import (
-    AccessError,
     ClerkError,
     Meaning,
     NotExecutedError,
@@ -55,6 +54,7 @@ from quorate.kv.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 
 _NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earlier request")
+_MOVED = "the cluster that the transaction has read from was replaced by a restored one"
 
 
 class ClerkCore:
@@ -88,6 +88,7 @@ class ClerkCore:
         self._deadlines = Deadlines()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
+        self._moves = 0  # of the pin, as far as calls and session are adjusted to them
         self._is_closed = False
         self._now = 0
 
@@ -103,13 +104,15 @@ class ClerkCore:
 
         Raises:
             TooManyCallsError: `max_calls` calls are in progress.
-            NotExecutedError: the Clerk is closed.
+            NotExecutedError: the Clerk is closed, or has left the cluster of the operation's basis.
         """
         self._now = now
         if self._is_closed:
             raise NotExecutedError("the Clerk is closed")
         if len(self._calls) >= self._max_calls:
             raise TooManyCallsError(f"{len(self._calls)} calls of this Clerk are in progress")
+        if operation.basis is not None and operation.basis.moves not in {None, self._moves}:
+            raise NotExecutedError(_MOVED)
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
         if operation.is_write:
@@ -170,7 +173,7 @@ class ClerkCore:
                 self._finish(call, UnavailableError(f"the read was not answered: {why}"))
         self._stop_sending(call)
 
-    def _deny_all(self, denial: AccessError) -> None:
+    def _deny_all(self, denial: NotExecutedError) -> None:
         """Ends all calls, because no server lets the Clerk in."""
         for call in list(self._calls.values()):
             if isinstance(call, WriteCall) and call.may_be_executed:
@@ -251,6 +254,8 @@ class ClerkCore:
         self._now = now
         request = self._connections.received(connection, reply, now)
         if request is None:
+            if self._connections.pin.moves != self._moves:
+                self._move_to_successor()
             return
         if not isinstance(reply, ErrorReply):
             try:
@@ -263,6 +268,15 @@ class ClerkCore:
             if ends_connection(reply):
                 for unread in reversed(self._connections.take_unread(connection, reply)):
                     self._refused(connection, unread, _NOT_READ)
+
+    def _move_to_successor(self) -> None:
+        """Ends what holds only in the earlier cluster: its session, and what transactions read."""
+        self._moves = self._connections.pin.moves
+        self._send_again(self._connections.take_left(self._now))
+        for ticket, call in list(self._calls.items()):
+            if call.operation.basis is not None and call.operation.basis.moves is not None:
+                self._end_unanswered(ticket, _MOVED)
+        self._finish_failed(self._writes.abandon_session(self._now))
 
     def _send_again(self, unanswered: Unanswered) -> None:
         for request in reversed(unanswered):  # each is put at the front of its queue
@@ -297,6 +311,8 @@ class ClerkCore:
                     self._finish(request, result)
                 self._writes.answered(request)
             case ReadCall():
+                if request.operation.basis is not None:
+                    request.operation.basis.moves = self._moves
                 result = request.operation.result_of(reply)
                 if not request.has_ended:
                     self._finish(request, result)
@@ -306,7 +322,7 @@ class ClerkCore:
                 self._writes.fenced(request)
             case ClusterQuery():
                 raise AssertionError("`connections` handles its own queries")
-        self._connections.request_succeeded()
+        self._connections.request_succeeded(self._now)
 
     def _refused(self, connection: int, request: ClerkRequest, refusal: ErrorReply) -> None:
         meaning = meaning_of(refusal.code)
@@ -342,7 +358,7 @@ class ClerkCore:
 
     def take_ready(self) -> ClerkReady:
         """Returns what the driver has to do now, each thing once."""
-        if (denial := self._connections.take_denial()) is not None:
+        if (denial := self._connections.take_denial(self._now)) is not None:
             self._deny_all(denial)
         self._send_again(self._connections.advance(self._now, has_work=self._has_work))
         self._send()

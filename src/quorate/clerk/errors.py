@@ -48,6 +48,13 @@ class TlsError(AccessError):
     """A certificate is not trusted, or only one side uses TLS."""
 
 
+class WrongClusterError(NotExecutedError):
+    """No node of the client's cluster serves, and another cluster answers at one of its addresses.
+
+    The client goes on when its own cluster serves again. To use the other one, make a new client.
+    """
+
+
 class UnavailableError(NotExecutedError):
     """No server answered the read before its deadline. Reads change nothing."""
 

@@ -4,11 +4,11 @@
                        |           ^
                        +-> Standby-+
 
-In the greeting, the Clerk asks the server which servers there are (unless it must not learn that)
-and which one leads. A server that names another one as the leader stands by for a moment, in which
-the leader may answer. A connection in any state but `Serving` is an attempt; several attempts may
-be in progress. New calls are sent on the connection that began to serve last. An earlier one stays
-open until its replies have arrived.
+In the greeting, the Clerk asks the server for its cluster (`cluster_pin`), which servers there are
+(unless it must not learn that) and which one leads. A server that names another one as the leader
+stands by for a moment, in which the leader may answer. A connection in any state but `Serving` is
+an attempt; several attempts may be in progress. New calls are sent on the connection that began to
+serve last. An earlier one stays open until its replies have arrived.
 
 A login is part of the greeting, so no call is sent before it has succeeded. After a refused login,
 a server would execute calls as the default user.
@@ -20,6 +20,7 @@ import msgspec
 
 from quorate.clerk.requests import ClerkRequest, ClusterQuery
 from quorate.clerk.servers import Aim
+from quorate.wire.cluster_identity import CLUSTER_QUERIES
 
 
 class Connecting(msgspec.Struct, eq=False):
@@ -48,6 +49,8 @@ class Greeting(msgspec.Struct, eq=False):
         deadline: when the attempt times out.
         queries: without an answer, in the order sent; the last one asks for the leader.
         awaits_login: the next reply is that to the login, which was sent before the queries.
+        ignored_replies: how many of the next replies came too early: the server is of an earlier
+            release, and was asked again, first for its cluster's name.
         is_removed: the server has answered that it is no longer part of the cluster.
     """
 
@@ -57,6 +60,7 @@ class Greeting(msgspec.Struct, eq=False):
     deadline: int
     queries: deque[ClusterQuery]
     awaits_login: bool = False
+    ignored_replies: int = 0
     is_removed: bool = False
 
 
@@ -111,5 +115,7 @@ class Serving(msgspec.Struct, eq=False):
 
 Attempt = Connecting | Greeting | Standby
 
+IDENTITY_QUERIES = tuple(map(ClusterQuery, CLUSTER_QUERIES))
+IDENTITY_QUERY = IDENTITY_QUERIES[0]
 LEADER_QUERY = ClusterQuery(b"QUORATE.LEADER")
 SERVERS_QUERY = ClusterQuery(b"QUORATE.SERVERS")

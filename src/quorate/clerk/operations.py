@@ -28,6 +28,16 @@ _SCANNED_KEYS = b"1000"
 _find_special_characters = re.compile(rb"[*?\[\]\\]")
 
 
+class Basis(msgspec.Struct):
+    """Shared by the operations of one run of a transaction, which hold in one cluster only.
+
+    Attributes:
+        moves: the Clerk's `ClusterPin.moves` when it has read; None before that.
+    """
+
+    moves: int | None = None
+
+
 class Operation(msgspec.Struct, Generic[Result], frozen=True):
     """One command for the servers.
 
@@ -40,6 +50,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
         keys: of an operation on collections, for transactions.
         type_name: what `TYPE` has to say of each of these keys if it exists.
         is_script: whether it runs a script, so that a limit raises `ScriptError`.
+        basis: of its transaction, if it belongs to one.
     """
 
     arguments: tuple[bytes, ...]
@@ -48,6 +59,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     keys: tuple[bytes, ...] = ()
     type_name: bytes = b""
     is_script: bool = False
+    basis: Basis | None = None
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:

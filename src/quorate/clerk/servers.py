@@ -9,7 +9,7 @@ The servers themselves give the list, and the newest answer counts. The addresse
 given (the seeds) are the last resort. They are added to the round in two cases:
 
 - No server on the list can be reached. Then any answer replaces the list, even an older one,
-  because the list may come from a cluster that no longer exists.
+  because the list may come from a cluster that no longer exists, if its nodes tell no identity.
 - All servers on the list were tried in this round without success.
 
 Servers that could not be reached last time come last in each round.
@@ -68,7 +68,16 @@ class ServerChoice:
         """All servers that have a turn if none serves."""
         return tuple(dict.fromkeys(self._learned + self._seeds))
 
+    @property
+    def seeds(self) -> tuple[str, ...]:
+        return self._seeds
+
     # ------------------------------------------------------------------ answers of servers
+
+    def forget_cluster(self) -> None:
+        """Forgets the list of servers, because another cluster takes over."""
+        self._learned, self._learned_as_of = (), 0
+        self._unreachable &= {*self._seeds}
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
         """Notes which server leads.

@@ -198,6 +198,10 @@ class Writes:
         """Handles a connection that was lost before the reply to the request for a session."""
         self._is_opening_session = False
 
+    def abandon_session(self, now: int) -> FailedWrites:
+        """Leaves the session to the cluster that gave it; a successor may give its id again."""
+        return [] if self._session is None else self._session_expired(self._session, now)
+
     def _session_expired(self, session: ClerkSession | None, now: int) -> FailedWrites:
         if session is not self._session:
             return []  # the expiry of that session is known already

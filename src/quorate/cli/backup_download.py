@@ -15,9 +15,10 @@ from quorate.archive.names import format_date
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import format_bytes, format_share
+from quorate.cli.one_cluster import check_one_cluster, common_cluster
 from quorate.cli.output_file import OutputFile
 from quorate.cli.progress_line import ProgressLine
-from quorate.cli.survey import Answer, ask_each, common_cluster, statuses_in
+from quorate.cli.survey import Answer, ask_each, statuses_in
 from quorate.node.backups import TAKING
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import Access
@@ -116,6 +117,7 @@ def download_backup(
     ):
         line.show("asking the nodes")
         in_order = asyncio.run(_followers_first(servers, access, timeout_s))
+        check_one_cluster(servers, access)  # also for a user that may not read the status
         return _first_success(in_order, _Attempts(access, file, line, timeout_s).make, timeout_s)
 
 

@@ -16,6 +16,7 @@ from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.import_console import ImportConsole
 from quorate.cli.import_source import Server, parse_source
+from quorate.cli.one_cluster import check_one_cluster
 from quorate.cli.parameters import Directory, Seconds, Size
 from quorate.runtime.access import Access, client_context, read_password
 from quorate.runtime.importing.files import FileImport
@@ -105,6 +106,7 @@ def import_(
     name = "standard input" if source == "-" else source if server is None else server.address
     console = ImportConsole(is_live=server is not None)
     omissions = Omissions(console, are_allowed=skip_unsupported)
+    check_one_cluster(servers, access)
     target = Target(servers, access)
     live = None
     with contextlib.ExitStack() as stack:

@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.survey import ask_each, check_admitted, common_cluster, only_cluster, statuses_in
+from quorate.cli.one_cluster import common_cluster, only_cluster
+from quorate.cli.survey import ask_each, check_admitted, statuses_in
 from quorate.kv.replies import ErrorReply
 from quorate.node.orders import TEMPORARY_CODES, order_conditions
 from quorate.node.status import MemberStatus, NodeStatus
@@ -25,6 +26,7 @@ from quorate.runtime.ask import (
     leader_among,
     read_status,
 )
+from quorate.wire.cluster_identity import ClusterIdentity
 
 _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
@@ -64,7 +66,7 @@ class LeaderClient:
         self._is_unanswered = False  # a copy of the present order
         self._given = tuple(servers)
         self._servers = list(servers)  # the given ones come first
-        self._cluster_id: str | None = None
+        self._cluster: ClusterIdentity | None = None
         self._leader: _Route | None = None
         self._unreachable_leader = ""
         self._timeout_s = timeout_s
@@ -112,18 +114,18 @@ class LeaderClient:
         While the leader answers, no time is lost on servers that hang.
         """
         if self._leader is not None:
-            leader_alone = only_cluster(self._cluster_id, [await self._status_over(self._leader)])
+            leader_alone = only_cluster(self._cluster, [await self._status_over(self._leader)])
             if leader_among(leader_alone) is not None:
                 return leader_alone
             self._leader = None
         servers = tuple(self._servers)
         asked = await ask_each(servers, timeout_s=self._answer_timeout_s, access=self._access)
-        if self._cluster_id is None:  # later, a node that has let this client in may be restarting
+        if self._cluster is None:  # later, a node that has let this client in may be restarting
             check_admitted(asked)
         answers = statuses_in(asked)
-        self._cluster_id = common_cluster(answers[: len(self._given)]) or self._cluster_id
+        self._stay_with_cluster(answers[: len(self._given)])
         routes = [_Route(server) for server in servers]
-        if leader_among(only_cluster(self._cluster_id, answers)) is None:
+        if leader_among(only_cluster(self._cluster, answers)) is None:
             # Its followers may reach a leader that this machine cannot reach.
             through_followers = [
                 _Route(server, status.leader)
@@ -133,11 +135,23 @@ class LeaderClient:
             self._unreachable_leader = "".join(map(_unreachable_leader, through_followers[:1]))
             routes += through_followers
             answers += await asyncio.gather(*map(self._status_over, through_followers))
-        statuses = only_cluster(self._cluster_id, answers)
+        statuses = only_cluster(self._cluster, answers)
         leader = leader_among(statuses)
         if leader is not None:
             self._leader = routes[answers.index(leader)]
         return statuses
+
+    def _stay_with_cluster(self, given: Sequence[NodeStatus | None]) -> None:
+        """Learns the cluster from the given servers. An order is never repeated in another."""
+        known, found = self._cluster, common_cluster(given)
+        if known is not None and found is not None and not known.matches(found):
+            raise CommandFailure(
+                f"this command began in cluster {known}, and now cluster {found} answers: give "
+                "--servers of one cluster only",
+                ExitStatus.OUTCOME_UNKNOWN if self._may_have_ordered else ExitStatus.FAILED,
+            )
+        if known is None or not known.identity:
+            self._cluster = found or known
 
     async def _status_over(self, route: _Route) -> NodeStatus | None:
         return await ask_status(

@@ -21,6 +21,7 @@ from quorate.clerk.errors import (
 )
 from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.one_cluster import check_one_cluster
 from quorate.cli.parameters import Seconds, WholeNumber
 from quorate.runtime.access import Access
 from quorate.runtime.clerk import Clerk
@@ -198,6 +199,7 @@ def _missing(key: bytes) -> CommandFailure:
 @contextlib.contextmanager
 def _clerk(servers: tuple[str, ...], access: Access) -> Iterator[Clerk]:
     """Opens a Clerk; its errors end the command with the matching exit status."""
+    check_one_cluster(servers, access)
     try:
         with Clerk(
             servers, username=access.username, password=access.password, tls=access.tls

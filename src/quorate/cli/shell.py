@@ -16,6 +16,7 @@ import click
 from quorate.clerk.errors import access_error_of
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.one_cluster import check_one_cluster
 from quorate.cli.shell_connection import Connection
 from quorate.cli.shell_editing import line_editor
 from quorate.cli.shell_help import Help
@@ -47,6 +48,7 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
     """
     if sys.stdin is None:
         raise CommandFailure("there are no commands to read: standard input is closed")
+    check_one_cluster(servers, access)
     with contextlib.closing(Session(servers, access)) as session:
         try:
             session.connect()

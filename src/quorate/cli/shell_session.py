@@ -8,12 +8,14 @@ executed one by one.
 from collections import deque
 from collections.abc import Iterator, Sequence
 
+from quorate.clerk.cluster_pin import ClusterPin
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.shell_connection import Connection
 from quorate.cli.shell_replies import ReceivedReply
 from quorate.cli.shell_text import escape
 from quorate.kv.replies import ErrorReply, SimpleString
 from quorate.runtime.access import ANONYMOUS, Access, tls_problem
+from quorate.wire.cluster_identity import CLUSTER_QUERIES, parse_identity_reply
 from quorate.wire.errors import ProtocolError
 
 _MAX_ATTEMPTS = 3  # if the connection is lost each time
@@ -56,6 +58,7 @@ class Session:
     def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
         self.access = access
         self._servers = deque(servers)
+        self._pin = ClusterPin()
         self._connection: Connection | None = None
         self._repeatable = _ABOUT_THE_CONNECTION
         self._has_watched = False
@@ -173,6 +176,7 @@ class Session:
     def _prepared_connection(self, server: str, access: Access) -> Connection:
         """Connects, and restores what was chosen on the last connection."""
         connection = Connection(server, access)
+        self._check_cluster(connection)
         descriptions = connection.call(b"COMMAND")
         if isinstance(descriptions, list):
             self._repeatable = _ABOUT_THE_CONNECTION.union(_names_of_reads(descriptions))
@@ -181,6 +185,19 @@ class Session:
         if self.is_in_transaction:
             connection.require(b"MULTI")
         return connection
+
+    def _check_cluster(self, connection: Connection) -> None:
+        """Closes a connection to another cluster than before, and raises `PermissionError`."""
+        replies = map(connection.call, () if connection.needs_login else CLUSTER_QUERIES)
+        answer = parse_identity_reply(
+            next((r for r in replies if not isinstance(r, ErrorReply)), None)
+        )
+        if answer is not None and not self._pin.admits(answer.cluster):
+            connection.close()
+            raise PermissionError(
+                f"it belongs to cluster {answer.cluster}, and this shell has used cluster "
+                f"{self._pin.cluster}: start another shell if you mean that cluster"
+            )
 
     def _follow(self, name: bytes, words: Sequence[bytes], reply: ReceivedReply) -> None:
         """Notes what a command has changed for those after it."""

@@ -9,6 +9,7 @@ import click
 from quorate.cli.cluster_options import cluster_options, with_advice
 from quorate.cli.errors import CommandFailure
 from quorate.cli.formatting import format_bytes
+from quorate.cli.one_cluster import check_one_cluster
 from quorate.cli.parameters import Seconds
 from quorate.cli.progress_line import ProgressLine
 from quorate.cli.status import format_progress
@@ -38,6 +39,7 @@ def snapshot(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     The command returns when the snapshots are on disk. Nodes also take snapshots by themselves,
     whenever their logs have grown large enough.
     """
+    check_one_cluster(servers, access)
     asyncio.run(_take_snapshots(servers, access, timeout))
 
 

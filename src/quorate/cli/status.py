@@ -17,6 +17,7 @@ from quorate.cli.formatting import (
     print_plain_table,
     print_rich_table,
 )
+from quorate.cli.one_cluster import common_cluster
 from quorate.cli.parameters import answer_timeout_option
 from quorate.cli.survey import ask_each, ask_through, check_admitted, statuses_in
 from quorate.node.durations import format_duration
@@ -130,6 +131,10 @@ async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> 
         if isinstance(answer, AccessRefusedError | UncheckedLoginError):
             click.echo(f"quorate: warning: {answer}", err=True)
     statuses = statuses_in(answers)
+    try:
+        common_cluster(statuses)
+    except CommandFailure as mixture:  # the table helps to find the node that does not belong
+        click.echo(f"quorate: warning: {mixture}", err=True)
     by_server = dict(zip(servers, statuses, strict=True))
     reachable = [server for server, found in by_server.items() if found is not None]
     members = [member for found in statuses if found is not None for member in found.members]

@@ -6,9 +6,11 @@ from typing import NamedTuple
 
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure
+from quorate.cli.one_cluster import common_cluster, only_cluster
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.runtime.access import Access
 from quorate.runtime.ask import AccessRefusedError, NoAnswerError, ask_status, read_status
+from quorate.wire.cluster_identity import ClusterIdentity
 
 
 class Survey(NamedTuple):
@@ -39,17 +41,17 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
     troubles: dict[str, str] = {}
     asked: set[str] = set()
     to_ask = set(servers)
-    cluster_id: str | None = None
+    cluster: ClusterIdentity | None = None
     while to_ask:
         in_order = sorted(to_ask)
         answers = await ask_each(in_order, timeout_s=timeout_s, access=access)
         if not found:
             check_admitted(answers)
-        cluster_id = cluster_id or common_cluster(statuses_in(answers))
+        cluster = cluster or common_cluster(statuses_in(answers))
         for server, answer in zip(in_order, answers, strict=True):
             if isinstance(answer, NoAnswerError):
                 troubles[server] = str(answer)
-            elif answer.cluster_id == cluster_id:
+            elif only_cluster(cluster, [answer]):
                 reachable.append(server)
                 found[answer.data_id] = answer
         asked |= to_ask
@@ -57,7 +59,7 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
         forwarded = await ask_through(
             reachable, sorted(unreachable), timeout_s=timeout_s, access=access
         )
-        found |= {status.data_id: status for status in only_cluster(cluster_id, forwarded)}
+        found |= {status.data_id: status for status in only_cluster(cluster, forwarded)}
         to_ask = {member.client_address for member in _missing(found)} - asked
     return Survey(sorted(found.values(), key=lambda status: (status.id, status.data_id)), troubles)
 
@@ -106,24 +108,3 @@ def check_admitted(answers: Sequence[Answer]) -> None:
     refusals = [answer for answer in answers if isinstance(answer, AccessRefusedError)]
     if refusals and not any(statuses_in(answers)):
         raise CommandFailure(with_advice(refusals[0]))
-
-
-def common_cluster(given: Sequence[NodeStatus | None]) -> str | None:
-    """Returns the id of the cluster that the given servers belong to; None if none has answered.
-
-    Raises:
-        CommandFailure: they belong to several clusters.
-    """
-    clusters = {status.cluster_id: status for status in given if status is not None}
-    if len(clusters) > 1:
-        nodes = [
-            f"node {status.id} at {status.client_address} belongs to cluster {cluster_id}"
-            for cluster_id, status in sorted(clusters.items())
-        ]
-        raise CommandFailure(f"{', '.join(nodes)}: give --servers of one cluster only")
-    return next(iter(clusters), None)
-
-
-def only_cluster(cluster_id: str | None, statuses: Sequence[NodeStatus | None]) -> list[NodeStatus]:
-    """Drops nodes of other clusters: one may run at the address of a former member."""
-    return [status for status in statuses if status is not None and status.cluster_id == cluster_id]

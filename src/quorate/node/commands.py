@@ -183,6 +183,7 @@ QUORATE.add(
     "admin noscript @quorate",
     "Sets the cluster's date to the clocks of a majority.",
 )
+QUORATE.add("QUORATE.IDENTITY", "loading stale", "What tells this cluster from any other.")
 QUORATE.add("QUORATE.LEADER", "loading stale", "The leader's client address, if known.")
 QUORATE.add(
     "QUORATE.LEVEL RAISE [STAMP stamp]",

@@ -146,6 +146,8 @@ class LocalCommands:
             case "quorate.cluster":
                 user = connection.state.user_name
                 return (self._overview.info.cluster_id, user, *self._overview.servers)
+            case "quorate.identity":
+                return self._overview.identity
             case "quorate.status":
                 return msgspec.json.encode(self._look(connections).status)
             case "quorate.metrics":

@@ -29,6 +29,7 @@ from quorate.node.status import (
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
 from quorate.storage.quarantine import Quarantine
+from quorate.wire.cluster_identity import identity_reply
 
 _LARGE_MESSAGE_US = 3_000_000
 """How long a large message counts as moving after one of its parts has arrived."""
@@ -148,6 +149,15 @@ class Overview:
             return (0,)
         addresses = (_reachable(member.client_address) for member in membership.committed.members)
         return (membership.committed_index, *filter(None, addresses))
+
+    @property
+    def identity(self) -> Reply:
+        """The reply to `QUORATE.IDENTITY`. An empty node may yet become a part of any cluster."""
+        if self._raft.last_index == 0:
+            return None
+        level, has_leader = self._level.present, self._raft.leader is not None
+        origin = self.read_origin()
+        return identity_reply(self.info.cluster_id, origin, level=level, has_leader=has_leader)
 
     @property
     def majority(self) -> int:

@@ -17,6 +17,7 @@ WITHOUT_RULES = frozenset(
         "quorate.busy",
         "quorate.cluster",
         "quorate.exec",
+        "quorate.identity",
         "quorate.leader",
         "quorate.open",
         "quorate.read",

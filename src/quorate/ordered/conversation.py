@@ -7,6 +7,7 @@ here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
 import random
 from typing import Any
 
+from quorate.clerk.cluster_pin import ClusterPin
 from quorate.clerk.errors import CommandError
 from quorate.node.commands import COMMANDS
 from quorate.ordered.courier import Courier, counted
@@ -36,11 +37,18 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
 class Conversation:
     """One connection as the program sees it. The arguments are those of `Route`."""
 
-    def __init__(self, cluster: KnownCluster, timeout_us: int | None, rng: random.Random) -> None:
-        self._route = Route(cluster, timeout_us, rng)
+    def __init__(
+        self,
+        cluster: KnownCluster,
+        timeout_us: int | None,
+        rng: random.Random,
+        pin: ClusterPin | None = None,
+    ) -> None:
+        self._route = Route(cluster, timeout_us, rng, pin)
         self._courier = Courier(cluster, self._route, rng)
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
+        self._watched_in = 0  # `Route.moves` at the first watched key
 
     def call(self, commands: list[Words], now: int, *, is_linked: bool) -> Steps[list[Any]]:
         """Executes commands in order, each once; returns their replies, errors included.
@@ -135,6 +143,8 @@ class Conversation:
         (found,) = yield from self._courier.read([[b"QUORATE.WATCH", *keys]])
         if isinstance(found, Exception):
             return found
+        if not self._watched:
+            self._watched_in = self._route.moves
         for key, (index, exists) in zip(keys, found, strict=True):
             self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
         return b"OK"
@@ -159,12 +169,13 @@ class Conversation:
     def _execute(self, queue: list[Words]) -> Steps[Any]:
         request = [b"QUORATE.EXEC", b"%d" % len(self._watched)]
         request += [word for watched in self._watched.values() for word in watched]
+        watched_in = self._watched_in if self._watched else None
         self._queue, self._watched = None, {}
         local = {
             n: each for n, each in enumerate(queue) if each[0].upper() in _LOCAL_IN_TRANSACTIONS
         }
         request += counted([[b"PING"] if n in local else each for n, each in enumerate(queue)])
-        (reply,) = yield from self._courier.write([request])
+        (reply,) = yield from self._courier.write([request], watched_in)
         if isinstance(reply, list):
             for position, words in local.items():
                 reply[position] = yield from self._alone(words)

@@ -14,9 +14,10 @@ from quorate.clerk.errors import (
 from quorate.node.commands import MAX_TOKEN
 from quorate.ordered.known_cluster import BatchSession, KnownCluster
 from quorate.ordered.route import NoRouteError, Route, is_busy
-from quorate.ordered.steps import Steps, Words
+from quorate.ordered.steps import StepResult, Steps, Words
 
 _UNKNOWN = "the outcome is unknown: each write of this call is executed once or not at all"
+_MOVED = "the cluster was replaced by a restored one, which may lack them"
 
 
 def counted(commands: list[Words]) -> Words:
@@ -41,6 +42,7 @@ class Courier:
         """Begins a call."""
         self._has_written = False  # an answered command of the call may have changed something
         self._is_in_doubt = False  # an unanswered one may have, or may later
+        self._moves = self._route.moves  # of the cluster that the call has used last
 
     def error_for(self, failure: NoRouteError) -> Exception:
         """Returns the exception that tells the outcome of a call that ends here."""
@@ -48,11 +50,22 @@ class Courier:
             return OutcomeUnknownError(f"{_UNKNOWN} ({failure})")
         return failure.refusal or NotExecutedError(f"the call was not executed ({failure})")
 
+    def _link(self) -> Steps[None]:
+        """Finds a node. The writes of one call never go to two clusters."""
+        yield from self._route.link()
+        if self._route.moves != self._moves and (self._has_written or self._is_in_doubt):
+            raise NoRouteError(_MOVED)
+        self._moves = self._route.moves
+
+    def _exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        yield from self._link()
+        return (yield from self._route.exchange(commands))
+
     def read(self, commands: list[Words]) -> Steps[list[Any]]:
         """Sends commands that may be executed any number of times."""
         replies: list[Any] = []
         while True:
-            result = yield from self._route.exchange(commands[len(replies) :])
+            result = yield from self._exchange(commands[len(replies) :])
             trouble = result.failure
             for reply in result.replies:
                 if is_busy(reply):
@@ -69,7 +82,7 @@ class Courier:
     def send_once(self, words: Words) -> Steps[Any]:
         """Sends a change that no session can carry; again only if it was not executed."""
         while True:
-            result = yield from self._route.exchange([words])
+            result = yield from self._exchange([words])
             reply = result.failure or result.replies[0]
             if result.is_refusal:
                 raise NoRouteError(str(reply), reply)
@@ -81,16 +94,22 @@ class Courier:
                 return reply
             yield from self._route.move_on(reply)
 
-    def write(self, commands: list[Words]) -> Steps[list[Any]]:
-        """Sends commands as a batch of a session."""
-        yield from self._route.link()
+    def write(self, commands: list[Words], watched_in: int | None = None) -> Steps[list[Any]]:
+        """Sends commands as a batch of a session.
+
+        Args:
+            commands: the batch.
+            watched_in: for a transaction, `Route.moves` at its `WATCH`. In a later cluster it is
+                not sent, and its reply is that for a watched key that has changed.
+        """
+        yield from self._link()
         idle = self._cluster.idle_sessions(self._route.user)
         session = idle.borrow(self._route.now)
         try:
             while True:
                 if session is None:
                     session = yield from self._open_session()
-                replies = yield from self._write_in(session, commands)
+                replies = yield from self._write_in(session, commands, watched_in)
                 if replies is not None:
                     return replies
                 session = None
@@ -104,18 +123,23 @@ class Courier:
     def _open_session(self) -> Steps[BatchSession]:
         token = self._rng.randint(1, MAX_TOKEN)
         while True:
-            result = yield from self._route.exchange([[b"QUORATE.OPEN", b"%d" % token]])
+            result = yield from self._exchange([[b"QUORATE.OPEN", b"%d" % token]])
             reply = result.failure or result.replies[0]
             if isinstance(reply, int):
                 return BatchSession(reply, token, result.now)
             yield from self._route.move_on(reply)
 
-    def _write_in(self, session: BatchSession, commands: list[Words]) -> Steps[list[Any] | None]:
+    def _write_in(
+        self, session: BatchSession, commands: list[Words], watched_in: int | None
+    ) -> Steps[list[Any] | None]:
         """Returns the replies; None if the session has expired."""
         first_seq, session.used_at = session.next_seq, self._route.now
         session.next_seq += len(commands)
         replies: list[Any] = []
         while rest := commands[len(replies) :]:
+            yield from self._link()
+            if watched_in not in {None, self._moves}:
+                return [None]
             numbers = [b"%d" % n for n in (session.id, session.token, first_seq + len(replies))]
             result = yield from self._route.exchange([[b"QUORATE.BATCH", *numbers, *counted(rest)]])
             if result.failure is not None:
@@ -127,7 +151,7 @@ class Courier:
                 replies += reply[1:]
                 # The node may have submitted the batch twice, and the copy may get further.
                 self._has_written, self._is_in_doubt = True, len(replies) < len(commands)
-                self._route.note_progress()
+                self._route.note_write()
                 continue
             code = _code(reply)
             match meaning_of(code):

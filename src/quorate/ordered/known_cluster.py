@@ -8,6 +8,8 @@ from collections import deque
 
 import msgspec
 
+from quorate.wire.cluster_identity import ClusterIdentity
+
 MAX_IDLE_SESSIONS = 10_000
 MAX_IDLE_US = 50_000_000
 """A cluster may end a session that was idle for a minute. Together with a lost reply, that would
@@ -48,13 +50,13 @@ class KnownCluster:
     Attributes:
         given: the addresses from the program.
         preferred: the address to try first.
-        id: of the cluster; None before a node has answered.
+        identity: of the cluster that a client has used last; None before a node has answered.
     """
 
     def __init__(self, given: tuple[str, ...]) -> None:
         self.given = given
         self.preferred = given[0]
-        self.id: bytes | None = None
+        self.identity: ClusterIdentity | None = None
         self._idle: dict[bytes, IdleSessions] = {}
         self._process = 0
         self._members: tuple[int, list[str]] = (0, [])
@@ -72,14 +74,12 @@ class KnownCluster:
         if first == address and others:
             self.preferred = others[0]
 
-    def learn(self, address: str, cluster_id: bytes, index: int, members: list[str]) -> bool:
-        """Takes in a reply to `QUORATE.CLUSTER`; returns whether the node may be used."""
-        if cluster_id != self.id and address not in self.given:
-            return False
-        if cluster_id != self.id or index >= self._members[0]:
+    def learn(self, address: str, cluster: ClusterIdentity, index: int, members: list[str]) -> None:
+        """Takes in the greeting of a node that a client uses."""
+        known = self.identity
+        if known is None or not known.matches(cluster) or index >= self._members[0]:
             self._members = (index, members)
-        self.id, self.preferred = cluster_id, address
-        return True
+        self.identity, self.preferred = cluster, address
 
     def idle_sessions(self, user: bytes) -> IdleSessions:
         """Returns the sessions of the user with this name. No other user can write in them."""

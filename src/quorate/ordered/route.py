@@ -1,13 +1,14 @@
 """Keeps a link to some node of the cluster, and tries the others until a deadline."""
 
 import random
-from typing import Any
 
 from quorate.clerk.backoff import Backoff
+from quorate.clerk.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
 from quorate.clerk.errors import NotExecutedError
 from quorate.node.commands import BATCHES_LEVEL
 from quorate.ordered.known_cluster import KnownCluster
 from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Steps, Words
+from quorate.wire.cluster_identity import IDENTITY_COMMAND, parse_identity_reply
 
 MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
@@ -53,18 +54,30 @@ class Route:
         cluster: has the addresses.
         timeout_us: for how long attempts may fail one after the other; None for ever.
         rng: spreads the attempts.
+        pin: keeps it with the cluster of the client's other connections; by default it has its own.
 
     Attributes:
         now: the time of the last step.
+        moves: the pin's number for the cluster of the present or last link.
         user: the name by which the last node knew this connection.
         settings: commands that each new link begins with, by name; `auth` is sent first.
     """
 
-    def __init__(self, cluster: KnownCluster, timeout_us: int | None, rng: random.Random) -> None:
+    def __init__(
+        self,
+        cluster: KnownCluster,
+        timeout_us: int | None,
+        rng: random.Random,
+        pin: ClusterPin | None = None,
+    ) -> None:
         self.now = 0
+        self.moves = 0
         self.user = b""
         self.settings: dict[str, Words] = {}
         self._cluster = cluster
+        self._pin = pin or ClusterPin()
+        self._search = ClusterSearch(self._pin, cluster.given)
+        self._tells_identity = True  # the node of the link; one of an earlier release does not
         self._timeout_us = timeout_us
         self._backoff = Backoff(minimum_us=MIN_PAUSE_US, maximum_us=MAX_PAUSE_US, rng=rng)
         self._address: str | None = None
@@ -79,6 +92,7 @@ class Route:
         """Begins a call."""
         self.now = now
         self.note_progress()
+        self._search.resume(now)
         if not is_linked:
             self.unlink()
 
@@ -87,20 +101,20 @@ class Route:
         self._progress_at = self.now
         self._backoff.reset()
 
-    def exchange(self, commands: list[Words]) -> Steps[StepResult]:
-        """Sends commands to one node, once.
+    def note_write(self) -> None:
+        """Notes that the cluster has answered a write, so that it certainly serves."""
+        self._pin.served_at = self.now
+        self.note_progress()
 
-        Raises:
-            NoRouteError: they were not sent.
-        """
-        yield from self.link()
+    def exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        """Sends commands once, over the link that `link` has just found."""
         return (yield from self._step(Exchange(commands)))
 
     def link(self) -> Steps[None]:
         """Finds a node if there is no link, or raises `NoRouteError`."""
         if self._address is not None and self.now - self._asked_at > MEMBERS_INTERVAL_US:
             yield from self._greet(self._address, [])
-        while self._address is None:
+        while self._address is None or self.moves != self._pin.moves:
             yield from self._connect()
 
     def move_on(self, trouble: object) -> Steps[None]:
@@ -111,7 +125,10 @@ class Route:
         """
         if self._address is not None:
             self._cluster.avoid(self._address)
+            self._search.note_failure(self._address, self.now)
         self._address = None
+        if (error := self._search.take_error(self._cluster.addresses(), self.now)) is not None:
+            raise NoRouteError(str(error), error)
         self._check_time(trouble)
         yield from self._step(Pause(self._backoff.next_us()))
 
@@ -129,11 +146,13 @@ class Route:
         """Tries each address once."""
         refusal = failure = None
         settings = [self.settings[name] for name in sorted(self.settings)]
-        for address in self._cluster.addresses():
+        addresses = self._cluster.addresses()
+        for address in addresses:
             if failure is not None:
                 self._check_time(failure, refusal)
             result = yield from self._step(Connect(address))
             if result.failure is None:
+                self._tells_identity = True
                 result = yield from self._greet(address, settings)
             failure = result.failure
             if failure is None:
@@ -142,6 +161,10 @@ class Route:
             # Another program may listen at a learned address, as seen from here.
             if result.is_refusal and not is_busy(failure) and address in self._cluster.given:
                 refusal = failure
+            else:
+                self._search.note_failure(address, self.now)
+                if (error := self._search.take_error(addresses, self.now)) is not None:
+                    raise NoRouteError(str(error), error)
         if refusal is not None:
             raise NoRouteError(str(refusal), refusal)
         yield from self.move_on(failure)
@@ -149,22 +172,39 @@ class Route:
     def _greet(self, address: str, settings: list[Words]) -> Steps[StepResult]:
         """Learns the members from a node, and uses it unless the result has a failure."""
         self._address = None
-        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"]]))
+        identity = [[IDENTITY_COMMAND]] if self._tells_identity else []
+        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"], *identity]))
         if result.failure is None:
-            result.failure = self._learn(address, result.replies)
-            # In a cluster that has served, a node of an earlier level is only behind.
-            result.is_refusal = self._cluster.id is None
+            self._learn(address, result)
         if result.failure is None:
             self._address, self._asked_at = address, self.now
         else:
             self._cluster.avoid(address)
         return result
 
-    def _learn(self, address: str, replies: list[Any]) -> Exception | None:
-        for reply in replies:
-            if isinstance(reply, Exception):
-                return NotExecutedError(_TOO_OLD) if "unknown command" in str(reply) else reply
-        cluster_id, self.user, index, *members = replies[-1]
-        if self._cluster.learn(address, cluster_id, index, [each.decode() for each in members]):
-            return None
-        return NotExecutedError(f"{address} belongs to another cluster")
+    def _learn(self, address: str, greeting: StepResult) -> None:
+        """Sets the failure of a greeting unless its node serves this client's cluster."""
+        replies = greeting.replies
+        told = replies.pop() if self._tells_identity else replies[-1]
+        if isinstance(told, Exception):
+            self._tells_identity, told = False, replies[-1]
+        self._pin.suggest(self._cluster.identity)
+        refusal = next((reply for reply in replies if isinstance(reply, Exception)), None)
+        is_too_old = "unknown command" in str(refusal)
+        if refusal is not None and not (is_too_old and told is None):  # no data, so no level
+            greeting.failure = NotExecutedError(_TOO_OLD) if is_too_old else refusal
+            # In a cluster that has served, a node of an earlier level is only behind.
+            greeting.is_refusal = self._pin.cluster is None
+            return
+        objection: str | None = HAS_NO_DATA
+        if (answer := parse_identity_reply(told)) is not None:
+            moves = self._pin.moves
+            objection = self._search.objection(address, answer, self._cluster.addresses(), self.now)
+            if objection is None:
+                # If the pin has just moved, here or in another thread, `link` connects again.
+                self.moves = moves
+                _, self.user, index, *members = replies[-1]
+                members = [each.decode() for each in members]
+                self._cluster.learn(address, answer.cluster, index, members)
+                return
+        greeting.failure = NotExecutedError(f"{address}: {objection}")

@@ -5,10 +5,13 @@ What that means is decided in `quorate.clerk.transactions`.
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Any, TypeVar
+
+import msgspec
 
 from quorate.clerk.arguments import encode
 from quorate.clerk.errors import ClerkError
+from quorate.clerk.operations import Basis, Operation
 from quorate.clerk.transactions import TransactionRun, read, read_types
 from quorate.runtime.handles.modes import AsyncExecute, Execute, InAsyncTransaction, InTransaction
 from quorate.runtime.handles.source import HandleSource
@@ -91,12 +94,18 @@ def _check_no_timeout(timeout: float | None) -> None:
         raise TypeError("a transaction has one timeout: give it to `transaction`")
 
 
-def run_transaction(change: Callable[[Transaction], Result], execute: Execute) -> Result:
+def _with_basis(execute: Callable[[Operation[Any]], Any]) -> Callable[[Operation[Any]], Any]:
+    """Returns a function that executes the operations of one run."""
+    basis = Basis()
+    return lambda operation: execute(msgspec.structs.replace(operation, basis=basis))
+
+
+def run_transaction(change: Callable[[Transaction], Result], execute_any: Execute) -> Result:
     """Runs `change` until its result or its exception counts."""
     if inspect.iscoroutinefunction(change):
         raise TypeError("change must be a plain function; `AsyncClerk` takes an async one")
     while True:
-        run = TransactionRun()
+        run, execute = TransactionRun(), _with_basis(execute_any)
         try:
             result = change(Transaction(run, execute))
         except ClerkError:
@@ -120,11 +129,11 @@ def _checked(changing: Awaitable[Result]) -> Awaitable[Result]:
 
 
 async def run_async_transaction(
-    change: Callable[[AsyncTransaction], Awaitable[Result]], execute: AsyncExecute
+    change: Callable[[AsyncTransaction], Awaitable[Result]], execute_any: AsyncExecute
 ) -> Result:
     """Does as `run_transaction`."""
     while True:
-        run = TransactionRun()
+        run, execute = TransactionRun(), _with_basis(execute_any)
         try:
             result = await _checked(change(AsyncTransaction(run, execute)))
         except ClerkError:

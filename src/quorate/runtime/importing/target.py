@@ -5,6 +5,7 @@ import time
 from collections.abc import Generator, Sequence
 from typing import Any
 
+from quorate.clerk.cluster_pin import ClusterPin
 from quorate.clerk.errors import OutcomeUnknownError, ReplyLostError
 from quorate.kv.keyspace import DATABASES
 from quorate.ordered.courier import Courier
@@ -53,13 +54,14 @@ class Target:
         self.has_written = False
         self._access = access
         self._cluster = KnownCluster(tuple(servers))
+        self._pin = ClusterPin(follows=False)
         self._connection: Connection | None = None
         self._under_way: _Call | None = None
         self._new_route(FIRST_CONTACT_US)
 
     def _new_route(self, timeout_us: int) -> None:
         rng = random.Random()
-        self._route = Route(self._cluster, timeout_us, rng)
+        self._route = Route(self._cluster, timeout_us, rng, self._pin)
         self._courier = Courier(self._cluster, self._route, rng)
         self._database = 0
 

@@ -9,6 +9,7 @@ from typing import Any
 import redis
 
 from quorate.clerk.addresses import parse_address
+from quorate.clerk.cluster_pin import ClusterPin
 from quorate.clerk.errors import ClerkError
 from quorate.ordered.conversation import Conversation
 from quorate.ordered.steps import Step, StepResult, Steps, Words
@@ -44,7 +45,12 @@ class OnceConnection:
     """
 
     def __init__(
-        self, *, link_class: type[Any], retry_timeout: float | str | None, **options: Any
+        self,
+        *,
+        link_class: type[Any],
+        retry_timeout: float | str | None,
+        cluster_pin: ClusterPin,
+        **options: Any,
     ) -> None:
         self._unconnected = link_class(**options)
         self._link_class = link_class
@@ -59,7 +65,9 @@ class OnceConnection:
         self._replies: deque[Any] = deque()
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         self._cluster = cluster_of(options)
-        self._conversation = Conversation(self._cluster, timeout_us, random.SystemRandom())
+        self._conversation = Conversation(
+            self._cluster, timeout_us, random.SystemRandom(), cluster_pin
+        )
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_unconnected"), name)

@@ -21,12 +21,17 @@ class RedisReplyLostError(errors.ReplyLostError, redis.ConnectionError):
     pass
 
 
+class RedisWrongClusterError(errors.WrongClusterError, redis.ConnectionError):
+    pass
+
+
 _CLASSES: dict[type[errors.ClerkError], type[Exception]] = {
     errors.CommandError: redis.ResponseError,
     errors.NotExecutedError: RedisNotExecutedError,
     errors.OutcomeUnknownError: RedisOutcomeUnknownError,
     errors.SessionExpiredError: RedisSessionExpiredError,
     errors.ReplyLostError: RedisReplyLostError,
+    errors.WrongClusterError: RedisWrongClusterError,
 }
 
 

@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 from quorate.clerk.addresses import address_texts, parse_servers
+from quorate.clerk.cluster_pin import ClusterPin
 from quorate.ordered.known_cluster import KnownCluster
 
 RETRY_TIMEOUT_S = 30.0
@@ -40,6 +41,7 @@ def adopt(pool: Any, connection_class: type[Any], retry_timeout: float | None) -
         if timeout is not None and not 0 < float(timeout) < float("inf"):
             raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
         cluster_of(options)
+        options["cluster_pin"] = ClusterPin()
         options["link_class"], pool.connection_class = pool.connection_class, connection_class
 
 

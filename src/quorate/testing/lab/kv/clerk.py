@@ -16,14 +16,16 @@ from typing import Any, TypeVar
 
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.errors import ClerkError
-from quorate.clerk.link import LEADER_QUERY
+from quorate.clerk.link import IDENTITY_QUERY, LEADER_QUERY
 from quorate.clerk.operations import Operation, append, get, put
 from quorate.clerk.requests import Arguments, Ticket
 from quorate.clerk.settings import ClerkSettings
+from quorate.codec.origin import Origin
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.wire.cluster_identity import identity_reply
 from quorate.wire.resp_client import ReplyParser, encode_commands
-from quorate.wire.resp_reply import encode_null
+from quorate.wire.resp_reply import encode_null, encode_reply
 
 SETTINGS = ClerkSettings(
     # No firewall drops idle connections here, and the clerk cannot see bytes on their way.
@@ -35,6 +37,10 @@ SETTINGS = ClerkSettings(
 )
 _LEADER_UNKNOWN: Future[bytes | None] = Future()
 _LEADER_UNKNOWN.set(encode_null(2))
+_ONLY_CLUSTER: Future[bytes | None] = Future()
+_ONLY_CLUSTER.set(
+    encode_reply(identity_reply("lab", Origin(identity="lab"), level=1, has_leader=False), 2)
+)
 
 Result = TypeVar("Result")
 
@@ -105,6 +111,8 @@ class LabClerk:
         assert self._end is not None
         if request == LEADER_QUERY.arguments():
             call = _LEADER_UNKNOWN
+        elif request == IDENTITY_QUERY.arguments():
+            call = _ONLY_CLUSTER
         else:
             call = self._end.start_call("KVServer.Call", encode_commands([request]))
         self._calls.append(call)

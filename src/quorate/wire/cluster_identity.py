@@ -1,0 +1,106 @@
+"""Which cluster a node belongs to, as it tells clients: the reply to `QUORATE.IDENTITY`."""
+
+import msgspec
+
+from quorate.codec.errors import DECODER_ERRORS
+from quorate.codec.origin import Origin, Predecessor
+from quorate.kv.replies import Reply
+
+IDENTITY_COMMAND = b"QUORATE.IDENTITY"
+CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")
+"""Each is for nodes that refuse the one before. Those of earlier releases tell only the name."""
+_IDENTITY_LEVEL = 7
+"""No node of a release without identities takes part in a cluster of this level."""
+_SHOWN_DIGITS = 8
+
+
+class ClusterIdentity(msgspec.Struct, frozen=True):
+    """A cluster, as one of its nodes describes it.
+
+    Attributes:
+        cluster_id: the name that the operator gave it.
+        identity: see `codec.origin`; empty if the cluster has none, or the node does not know it.
+        is_always_known: whether every node of the cluster that has data tells the identity. If not,
+            a node with this name and no identity may belong to the cluster.
+        predecessors: the clusters that it was restored or recovered from.
+    """
+
+    cluster_id: str
+    identity: str = ""
+    is_always_known: bool = False
+    predecessors: tuple[Predecessor, ...] = ()
+
+    def matches(self, other: "ClusterIdentity") -> bool:
+        """Whether both describe one cluster, which may have got its identity in between."""
+        if self.cluster_id != other.cluster_id:
+            return False
+        if self.identity and other.identity:
+            return self.identity == other.identity
+        is_related = self.succeeds(other) or other.succeeds(self)
+        return not (self.is_always_known or other.is_always_known or is_related)
+
+    def succeeds(self, other: "ClusterIdentity") -> bool:
+        """Whether this cluster was restored or recovered from the other, directly or not."""
+        return any(
+            each.cluster_id == other.cluster_id
+            and (each.identity == other.identity or "" in {each.identity, other.identity})
+            for each in self.predecessors
+        )
+
+    def __str__(self) -> str:
+        shown = self.identity[:_SHOWN_DIGITS]
+        return f"{self.cluster_id} (identity {shown})" if shown else self.cluster_id
+
+
+class IdentityReply(msgspec.Struct, frozen=True):
+    """A node's cluster, and whether the node knows a leader."""
+
+    cluster: ClusterIdentity
+    has_leader: bool = False
+
+
+class _Status(msgspec.Struct):
+    cluster_id: str
+
+
+def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: bool) -> Reply:
+    """Returns the reply of a node that has data."""
+    is_always_known = bool(origin.founders) and not origin.predecessors and level >= _IDENTITY_LEVEL
+    predecessors = tuple((each.cluster_id, each.identity) for each in origin.predecessors)
+    return (cluster_id, origin.identity, int(is_always_known), int(has_leader), predecessors)
+
+
+def parse_identity_reply(reply: object) -> IdentityReply | None:
+    """Parses the reply to one of the `CLUSTER_QUERIES`.
+
+    Returns None for any other reply. A later release may append fields.
+    """
+    match reply:
+        case [bytes(name), bytes(identity), int(is_always_known), int(has_leader), list(pairs), *_]:
+            predecessors = tuple(filter(None, map(_predecessor, pairs)))
+            cluster = ClusterIdentity(
+                _text(name), _text(identity), bool(is_always_known), predecessors
+            )
+            return IdentityReply(cluster, bool(has_leader))
+        case [bytes(name), bytes(), int(), *_]:
+            return IdentityReply(ClusterIdentity(_text(name)))
+        case bytes(text):
+            try:
+                status = msgspec.json.decode(text, type=_Status)
+            except DECODER_ERRORS:
+                return None
+            return IdentityReply(ClusterIdentity(status.cluster_id))
+        case _:
+            return None
+
+
+def _predecessor(pair: object) -> Predecessor | None:
+    match pair:
+        case [bytes(name), bytes(identity), *_]:
+            return Predecessor(_text(name), _text(identity))
+        case _:
+            return None
+
+
+def _text(word: bytes) -> str:
+    return word.decode(errors="replace")
