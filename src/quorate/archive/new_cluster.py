@@ -10,6 +10,7 @@ microseconds. No cluster commits a million entries a second.
 from itertools import islice
 
 from quorate.archive.replay import Replay
+from quorate.codec.origin import Predecessor, new_origin
 from quorate.raft.configuration import Configuration, Member
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.disk import Disk
@@ -36,7 +37,13 @@ def check_is_unused(disk: Disk) -> None:
 
 
 def write_new_cluster(
-    disk: Disk, replay: Replay, *, cluster_id: str, member: Member, date_ms: int
+    disk: Disk,
+    replay: Replay,
+    *,
+    cluster_id: str,
+    member: Member,
+    date_ms: int,
+    predecessors: tuple[Predecessor, ...] = (),
 ) -> int:
     """Writes the directory, durably. After a crash no node starts on it.
 
@@ -46,6 +53,7 @@ def write_new_cluster(
         cluster_id: its id.
         member: its only node.
         date_ms: what this machine's clock shows.
+        predecessors: the clusters that the data comes from; their clients will follow.
 
     Returns:
         The index after which the new cluster's log begins.
@@ -65,7 +73,13 @@ def write_new_cluster(
     WriteAheadLog.create(disk)
     save_identity(
         disk,
-        Identity(cluster_id=cluster_id, node=member.id, data_id=member.data_id, members=(member,)),
+        Identity(
+            cluster_id=cluster_id,
+            node=member.id,
+            data_id=member.data_id,
+            members=(member,),
+            origin=new_origin({member.id: member.data_id}, predecessors),
+        ),
     )
     return index
 

@@ -43,7 +43,7 @@ from quorate.clerk.requests import Arguments, ClerkRequest, ClusterQuery, Fence,
 from quorate.clerk.servers import Aim, ServerChoice
 from quorate.clerk.settings import ClerkSettings
 from quorate.kv.replies import ErrorReply
-from quorate.wire.cluster_identity import parse_identity_reply
+from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
 
 PROGRESS_CHECK_US = 1_000_000
@@ -246,6 +246,8 @@ class ServerConnections:
             objection = self._search.objection(greeting.server, answer, self._servers.known, now)
         elif reply is None:
             objection = HAS_NO_DATA
+        elif not is_of_earlier_release(reply):
+            objection = str(reply) if isinstance(reply, ErrorReply) else "it names no cluster"
         elif query is not IDENTITY_QUERIES[-1]:
             queries = (IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1], *greeting.queries)
             greeting.ignored_replies, greeting.queries = len(greeting.queries), deque(queries)

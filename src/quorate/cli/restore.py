@@ -20,8 +20,10 @@ from quorate.cli.sources import (
     cluster_id_of,
     describe_state,
     open_source,
+    origin_of,
     replay_source,
 )
+from quorate.codec.origin import Predecessor
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.disk import DirectoryDisk
@@ -83,10 +85,11 @@ def restore(
             raise click.UsageError("--data-dir is the source itself: give an empty directory")
         with DirectoryDisk(data_dir, create=True) as disk:
             check_is_unused(disk)
+            predecessors = origin_of(opened).lineage(old_id)
             replay = replay_source(opened, moment)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
             archive = opened.archive.location if isinstance(opened, ArchiveReader) else ""
-            _write(disk, replay, cluster_id, member, archive)
+            _write(disk, replay, cluster_id, member, archive, predecessors)
     click.echo("\n".join(lines))
     click.echo(f"node {node} is the only member of the new cluster {cluster_id}")
     print_next_steps(cluster_id, member, data_dir)
@@ -95,7 +98,12 @@ def restore(
 
 
 def _write(
-    disk: DirectoryDisk, replay: Replay, cluster_id: str, member: Member, archive: str
+    disk: DirectoryDisk,
+    replay: Replay,
+    cluster_id: str,
+    member: Member,
+    archive: str,
+    predecessors: tuple[Predecessor, ...],
 ) -> None:
     """Writes the directory. After a failure it is as before, so the command can be repeated."""
     before = set(disk.names())
@@ -103,7 +111,12 @@ def _write(
         if archive:  # so the node reports it if it is started without --archive
             save_memory(disk, ArchiveMemory(archive))
         write_new_cluster(
-            disk, replay, cluster_id=cluster_id, member=member, date_ms=wall_clock_ms()
+            disk,
+            replay,
+            cluster_id=cluster_id,
+            member=member,
+            date_ms=wall_clock_ms(),
+            predecessors=predecessors,
         )
     except BaseException as error:
         with contextlib.suppress(StorageError):

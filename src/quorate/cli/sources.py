@@ -19,6 +19,7 @@ from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.failed_command import PAGE, describe_failure
 from quorate.cli.moment_text import describe_date, parse_moment
 from quorate.cli.progress_line import ProgressLine
+from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.replica.failures import ApplyError
 from quorate.runtime.background import map_ahead
@@ -56,6 +57,7 @@ class BackupSource:
     location: str
     cluster_id: str
     snapshot: Readable
+    origin: Origin
 
     @property
     def snapshot_location(self) -> str:
@@ -128,6 +130,12 @@ def showing_progress(reader: ArchiveReader) -> Iterator[None]:
 
 def cluster_id_of(source: Source) -> str:
     return source.archive.cluster_id if isinstance(source, ArchiveReader) else source.cluster_id
+
+
+def origin_of(source: Source) -> Origin:
+    if isinstance(source, ArchiveReader):
+        return source.archive.origin()
+    return source.identity.origin if isinstance(source, NodeData) else source.origin
 
 
 def replay_source(source: Source, moment: Moment | None) -> Replay:

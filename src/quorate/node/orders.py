@@ -9,7 +9,7 @@ An order without a stamp is executed whenever it arrives, as earlier releases ex
 
 from quorate.kv.errors import CommandError
 from quorate.node.status import MemberStatus, NodeInfo, NodeStatus
-from quorate.raft.core import Raft
+from quorate.raft.server_state import ServerState
 
 STAMP_LIFE_US = 10_000_000
 TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
@@ -32,7 +32,7 @@ def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> 
 class OrderStamps:
     """Issues and checks the stamps of one node."""
 
-    def __init__(self, raft: Raft, info: NodeInfo) -> None:
+    def __init__(self, raft: ServerState, info: NodeInfo) -> None:
         self._raft = raft
         self._info = info
 

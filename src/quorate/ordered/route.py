@@ -8,7 +8,11 @@ from quorate.clerk.errors import NotExecutedError
 from quorate.node.commands import BATCHES_LEVEL
 from quorate.ordered.known_cluster import KnownCluster
 from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Steps, Words
-from quorate.wire.cluster_identity import IDENTITY_COMMAND, parse_identity_reply
+from quorate.wire.cluster_identity import (
+    IDENTITY_COMMAND,
+    is_of_earlier_release,
+    parse_identity_reply,
+)
 
 MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
@@ -186,10 +190,10 @@ class Route:
         """Sets the failure of a greeting unless its node serves this client's cluster."""
         replies = greeting.replies
         told = replies.pop() if self._tells_identity else replies[-1]
-        if isinstance(told, Exception):
+        if isinstance(told, Exception) and is_of_earlier_release(told):
             self._tells_identity, told = False, replies[-1]
         self._pin.suggest(self._cluster.identity)
-        refusal = next((reply for reply in replies if isinstance(reply, Exception)), None)
+        refusal = next((reply for reply in (*replies, told) if isinstance(reply, Exception)), None)
         is_too_old = "unknown command" in str(refusal)
         if refusal is not None and not (is_too_old and told is None):  # no data, so no level
             greeting.failure = NotExecutedError(_TOO_OLD) if is_too_old else refusal

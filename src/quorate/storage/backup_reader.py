@@ -8,6 +8,7 @@ import tarfile
 from typing import NamedTuple
 
 from quorate.codec.errors import DecodeError
+from quorate.codec.origin import Origin
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage import identity, users_file
 from quorate.storage.disk import SECTOR_SIZE, Readable
@@ -40,10 +41,12 @@ class BackupContents(NamedTuple):
     Attributes:
         cluster_id: of the cluster that it was made of.
         snapshot: a snapshot file, which was not checked yet.
+        origin: of the cluster.
     """
 
     cluster_id: str
     snapshot: Readable
+    origin: Origin
 
 
 def read_backup(file: Readable, location: str) -> BackupContents:
@@ -74,7 +77,7 @@ def read_backup(file: Readable, location: str) -> BackupContents:
         )
     if not snapshots:
         raise _cut_off(location)
-    return BackupContents(found.cluster_id, snapshots[0])
+    return BackupContents(found.cluster_id, snapshots[0], found.origin)
 
 
 def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:

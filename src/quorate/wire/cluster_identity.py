@@ -94,6 +94,11 @@ def parse_identity_reply(reply: object) -> IdentityReply | None:
             return None
 
 
+def is_of_earlier_release(reply: object) -> bool:
+    """Whether a node lacks one of the `CLUSTER_QUERIES`, or keeps its status from this user."""
+    return str(reply).removeprefix("ERR ").startswith(("unknown command", "NOPERM"))
+
+
 def _predecessor(pair: object) -> Predecessor | None:
     match pair:
         case [bytes(name), bytes(identity), *_]:

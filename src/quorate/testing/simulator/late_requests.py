@@ -2,7 +2,6 @@
 
 import random
 from collections.abc import Callable
-from functools import partial
 
 from quorate.testing.simulator.clients import Dial
 from quorate.testing.simulator.scheduler import Scheduler
@@ -27,8 +26,11 @@ def deliver_late(
     rng: random.Random,
 ) -> None:
     """Sends commands to a server after a random time, once."""
-    delay_us = rng.randrange(1, rng.choice(_DELAYS_US))
-    scheduler.after(delay_us, partial(_Delivery, commands, address, on_end, dial, scheduler))
+
+    def deliver() -> None:
+        _Delivery(commands, address, on_end, dial, scheduler)
+
+    scheduler.after(rng.randrange(1, rng.choice(_DELAYS_US)), deliver)
 
 
 class _Delivery:
