@@ -10,6 +10,7 @@ from enum import Enum
 from itertools import combinations_with_replacement, count, permutations, product
 
 import pytest
+from tests.clerk.scripted_clerk import IDENTITY
 
 from quorate.clerk.core import ClerkCore
 from quorate.clerk.operations import get
@@ -57,7 +58,9 @@ class World:
         server = self.connections[number]
         kind, delay = self.servers[server]
         reply = server.encode() if kind is Kind.LEADS else None
-        if request != (b"QUORATE.LEADER",) and kind is Kind.CUT_OFF:
+        if request == (b"QUORATE.IDENTITY",):
+            reply = IDENTITY
+        elif request != (b"QUORATE.LEADER",) and kind is Kind.CUT_OFF:
             delay, reply = COMMAND_TIMEOUT_US, ErrorReply("UNAVAILABLE")
         if kind is not Kind.MUTE:
             self.after(delay, number, lambda: self.core.received(number, reply, self.now))

@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import time
 
+import msgspec
 import pytest
 from tests.cli.fake_servers import fake_servers, member, status
 from tests.cli.running import quorate
 
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.leader_client import LeaderClient
+from quorate.cli.member_steps import remove_member
 
 EXPLAIN = ("explain",)
 LIST = ("member", "list")
@@ -32,6 +34,18 @@ async def test_a_dead_leader_is_replaced():
         one.stop()
         let_lead([one, two], two)
         assert (await client.status()).id == 2
+
+
+async def test_an_order_is_not_repeated_for_a_later_member():
+    """The answer to a removal was lost, and the node has rejoined before the next attempt."""
+    async with fake_servers(1) as (one,):
+        own, old = member(1, one.address), member(2, "lost:1")
+        new = msgspec.structs.replace(old, data_id="new")
+        one.statuses = [status(1, one.address, own, new, role="leader", term=1)]
+        client = LeaderClient([one.address], timeout_s=20)
+        await remove_member(client, old, force=True)
+        with pytest.raises(CommandFailure, match="member 2 has another data directory"):
+            await client.order(["PROMOTE", 2], lambda _status: False, member=old)
 
 
 async def test_a_deposed_leader_is_replaced():

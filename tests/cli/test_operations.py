@@ -127,6 +127,8 @@ class SilentHandler(socketserver.StreamRequestHandler):
                 argument = self.rfile.read(int(line[1:]) + 2)
                 if argument == b"QUORATE.SESSION\r\n":
                     self.wfile.write(b":1\r\n")
+                elif argument == b"QUORATE.IDENTITY\r\n":
+                    self.wfile.write(b"*5\r\n$1\r\nc\r\n$0\r\n\r\n:0\r\n:1\r\n*0\r\n")
                 elif argument in {b"QUORATE.LEADER\r\n", b"QUORATE.SERVERS\r\n"}:
                     self.wfile.write(b"$-1\r\n")
 

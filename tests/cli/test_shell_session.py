@@ -8,8 +8,11 @@ import pytest
 
 from quorate.cli.shell_replies import read_reply
 from quorate.cli.shell_session import NoServerError, Session, UnansweredError
+from quorate.codec.origin import Origin
 from quorate.kv.replies import ErrorReply, SimpleString
 from quorate.runtime.local_ports import LOOPBACK, free_ports
+from quorate.wire.cluster_identity import identity_reply
+from quorate.wire.resp_reply import encode_reply
 
 OK = SimpleString("OK")
 GET_IS_A_READ = b"*1\r\n*3\r\n$3\r\nget\r\n:2\r\n*1\r\n+readonly\r\n"
@@ -24,6 +27,10 @@ class Handler(socketserver.StreamRequestHandler):
                     return
                 if words[0] == b"COMMAND":
                     self.wfile.write(GET_IS_A_READ)
+                    continue
+                if words[0] == b"QUORATE.IDENTITY":
+                    reply = identity_reply("c", self.server.origin, level=7, has_leader=True)
+                    self.wfile.write(encode_reply(reply, 3))
                     continue
                 if words[0] != b"HELLO":
                     self.server.commands.append(words)
@@ -44,6 +51,7 @@ class FakeServer(socketserver.ThreadingTCPServer):
         super().__init__((LOOPBACK, 0), Handler)
         self.commands = []
         self.fatal = None
+        self.origin = Origin(identity="own")
 
     @property
     def address(self):
@@ -66,6 +74,13 @@ def session(servers):
     session = Session([server.address for server in servers])
     yield session
     session.close()
+
+
+def test_another_cluster_is_not_used(servers, session):
+    servers[0].fatal, servers[1].origin = b"GET", Origin(identity="other")
+    with pytest.raises(NoServerError):
+        session.execute([b"GET", b"k"])
+    assert servers[1].commands == []
 
 
 def test_a_write_is_not_sent_again(servers, session):

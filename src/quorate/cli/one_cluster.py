@@ -9,15 +9,11 @@ from quorate.cli.errors import CommandFailure
 from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import Access
-from quorate.runtime.ask import NoAnswerError, ServerConnection
+from quorate.runtime.ask import NoAnswerError, ServerConnection, cluster_of
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
 
 _ANSWER_TIMEOUT_S = 0.5
 """A node that hangs delays the command by this much. It is checked if the command uses it."""
-
-
-def cluster_of(status: NodeStatus) -> ClusterIdentity:
-    return ClusterIdentity(status.cluster_id, status.cluster_identity)
 
 
 def common_cluster(given: Iterable[NodeStatus | None]) -> ClusterIdentity | None:

@@ -19,6 +19,7 @@ from quorate.node.status import NodeStatus
 from quorate.runtime.access import ANONYMOUS, Access, tls_problem
 from quorate.runtime.clerk_stream import Stream, TlsStream, stream_to
 from quorate.runtime.connecting import connect
+from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
@@ -224,6 +225,10 @@ async def ask_statuses(
     return await asyncio.gather(
         *(ask_status(server, timeout_s=timeout_s, access=access) for server in servers)
     )
+
+
+def cluster_of(status: NodeStatus) -> ClusterIdentity:
+    return ClusterIdentity(status.cluster_id, status.cluster_identity)
 
 
 def leader_among(statuses: Sequence[NodeStatus | None]) -> NodeStatus | None:

@@ -16,7 +16,7 @@ from quorate.kv.replies import ErrorReply
 from quorate.node.orders import TEMPORARY_CODES, order_conditions
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
-from quorate.runtime.ask import NoAnswerError, parse_status, read_status
+from quorate.runtime.ask import NoAnswerError, cluster_of, parse_status, read_status
 from quorate.runtime.new_member import why_not_addable
 from quorate.runtime.web.messages import HttpError, HttpResponse, text_response
 from quorate.runtime.web.node_client import Words, checked
@@ -160,7 +160,8 @@ async def _send(visit: Visit, own: NodeStatus, words: Words, member: MemberStatu
         if isinstance(reply, ErrorReply):
             return reply
         answer = parse_status(reply) if isinstance(reply, bytes) else None
-        if answer is None or answer.role != "leader" or answer.cluster_id != own.cluster_id:
+        is_ours = answer is not None and cluster_of(answer).matches(cluster_of(own))
+        if answer is None or not is_ours or answer.role != "leader":
             return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
         leader = answer
     order = (*route, "QUORATE.MEMBER", *words, *order_conditions(leader, member))

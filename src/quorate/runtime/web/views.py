@@ -5,7 +5,7 @@ from itertools import islice
 from quorate.kv.replies import ErrorReply
 from quorate.node.questions import MAX_QUESTIONS
 from quorate.node.status import NodeStatus
-from quorate.runtime.ask import leader_among, parse_status
+from quorate.runtime.ask import cluster_of, leader_among, parse_status
 from quorate.runtime.explanation import explanation
 from quorate.runtime.web.messages import HttpResponse, json_response
 from quorate.runtime.web.visit import Visit
@@ -54,7 +54,7 @@ async def _ask_members(visit: Visit, own: NodeStatus) -> tuple[list[NodeStatus],
         questions = [("QUORATE.ASK", member.id, "QUORATE.STATUS") for member in members]
         for member, reply in zip(members, await visit.client.pipeline(*questions), strict=True):
             status = parse_status(reply) if isinstance(reply, bytes) else None
-            if status is not None and status.cluster_id == own.cluster_id:
+            if status is not None and cluster_of(status).matches(cluster_of(own)):
                 statuses.append(status)
             elif isinstance(reply, ErrorReply):
                 troubles[member.client_address] = reply.text
