@@ -83,6 +83,8 @@ class Peers:
 
     def level_raised(self, level: int) -> None: ...
 
+    def log_begun(self) -> None: ...
+
 
 class Log:
     """A log that is written and synced within the call."""

@@ -197,7 +197,7 @@ def test_a_loss_before_the_first_election(nodes):
             store.close()
     for node in (one, two, three):
         node.start()
-    three.wait_for("node 3 is a voter")
+    wait_until_voters(one, two, three)  # the founding names its new directory
     assert_no_advice(three)
 
 

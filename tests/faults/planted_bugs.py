@@ -14,6 +14,7 @@ import pytest
 from tests.faults import (
     client_plants,
     collection_plants,
+    founding_plants,
     level_plants,
     membership_plants,
     raft_plants,
@@ -32,6 +33,7 @@ from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import CheckFailedError
 from quorate.testing.lab.judgement import Judgement
 from quorate.testing.lab.runner import ClockKind, run_scenario
+from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.world import World
 
@@ -115,6 +117,11 @@ def simulate_swarm(seed):
     World(draw_options(seed, seconds=60, upgrade=False, slices=False)).run()
 
 
+def simulate_founding(seed):
+    """The first founding that follows the run of this seed in `quorate swarm`."""
+    simulate_foundings(seed, 1)
+
+
 def simulate_cores(seed):
     """Raft cores alone, whose members change.
 
@@ -152,6 +159,12 @@ FORGOTTEN = "found term .* on its disk, where|is down: "
 REUSED = f"{FORGOTTEN}|calls are not answered|this node has numbered"
 """Or it uses the numbers of an earlier start again."""
 ANY = "."
+
+FOUNDING = {
+    founding_plants.empty_node_votes_for_any_member: "one history",
+    founding_plants.foundings_share_an_identity: "one history|committed entry never changes",
+    founding_plants.majority_founds_with_rejoin: "a second cluster has begun",
+}
 
 SIMULATION = {
     raft_plants.vote_not_persisted: NOT_DURABLE,
@@ -405,6 +418,7 @@ def _bugs():
         ("redis", simulate_redis, REDIS),
         ("slices", simulate_slices, SLICES),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
+        ("founding", simulate_founding, FOUNDING),
         ("cores", simulate_cores, CORES),
     ):
         for plant, symptom in symptoms.items():

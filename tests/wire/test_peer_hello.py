@@ -102,7 +102,7 @@ def test_new_fields_are_appended_to_the_hello_of_the_first_release() -> None:
     mine = msgspec.structs.replace(THEM, levels=Levels(1, 7), features=("a new kind of frame",))
     fields = msgspec.msgpack.decode(encode_hello(mine))
     known = msgspec.msgpack.decode(HELLO_OF_THE_FIRST_RELEASE)
-    assert fields == [*known, [1, 7, 0, False], ["a new kind of frame"], None, None, 0, 0]
+    assert fields == [*known, [1, 7, 0, False], ["a new kind of frame"], None, None, 0, 0, None, {}]
     assert decode_hello(encode_hello(mine)) == mine
 
 
@@ -310,7 +310,7 @@ def test_who_answers_in_place_of_another_is_refused() -> None:
 def test_what_a_later_version_appended_is_ignored() -> None:
     body = msgspec.msgpack.encode([*msgspec.to_builtins(THEM), "new", [[1]]])
     assert decode_hello(body) == THEM
-    assert decode_refusal(msgspec.msgpack.encode(["why", True, False, 3])) == Refusal(
+    assert decode_refusal(msgspec.msgpack.encode(["why", True, False, False, 3])) == Refusal(
         "why", was_removed=True
     )
     assert decode_refusal(msgspec.msgpack.encode(["why"])) == Refusal("why")

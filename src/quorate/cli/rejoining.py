@@ -29,9 +29,9 @@ from quorate.cli.leader_client import LeaderClient
 from quorate.cli.member_steps import START_ADVICE, check_new_node, rejoin_member
 from quorate.runtime.access import Access
 from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.founding import has_data
+from quorate.runtime.founding import ClusterExistsError, has_data
 from quorate.runtime.node_tls import NodeTls
-from quorate.runtime.server import ClusterExistsError, ServerConfig, run_server
+from quorate.runtime.server import ServerConfig, run_server
 from quorate.runtime.tls_settings import CertificateError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log

@@ -40,9 +40,10 @@ from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.founding import StartError
 from quorate.runtime.listening import CannotListenError
 from quorate.runtime.process_setup import make_threads_small
-from quorate.runtime.server import ServerConfig, StartError, run_server
+from quorate.runtime.server import ServerConfig, run_server
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.storage.errors import StorageError
 

@@ -13,6 +13,8 @@ import msgspec
 
 from quorate.raft.configuration import MAX_MEMBERS, NodeId
 
+IDENTITY_LEVEL = 7
+"""From this level on, each cluster has an identity."""
 MAX_PREDECESSORS = 8
 """Older ones are forgotten."""
 

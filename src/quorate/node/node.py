@@ -19,6 +19,7 @@ from quorate.kv.replies import Reply
 from quorate.kv.users import Users
 from quorate.node.comparison.comparer import Comparer
 from quorate.node.default_limit import DefaultLimit
+from quorate.node.founding import Founding
 from quorate.node.gateway import Gateway
 from quorate.node.known_users import KnownUsers
 from quorate.node.levels import ClusterLevel
@@ -72,6 +73,7 @@ class Node:
         members: changes the members of the cluster.
         level: raises the level of the cluster.
         comparer: compares its replica with the others.
+        founding: chooses the cluster's origin.
         overview: describes the node.
         meter: measures commands and writes to the log.
         raft: what this server knows of the cluster; read-only.
@@ -134,7 +136,8 @@ class Node:
             comparer=self.comparer,
             election_timeout_us=election_timeout_us,
         )
-        self.overview.read_origin = lambda: identity.origin
+        self.founding = Founding(identity, self.replica)
+        self.overview.read_origin = lambda: self.founding.final_origin
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
         self.overview.refusals, self.overview.disk = self.meter.refusals, self.meter.disk

@@ -12,7 +12,8 @@ addresses are tried: the one that it announced on its present link, and the one 
 gave. So a server whose address has changed only has to connect to the others.
 
 Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`. With TLS,
-`why_unproven` comes first: a hello counts only if the certificate proves its sender.
+`why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
+go to `Founding`, which chooses the origin that this server announces.
 """
 
 from collections.abc import Mapping
@@ -22,6 +23,8 @@ from typing import Generic
 import msgspec
 
 from quorate.clerk.addresses import parse_address
+from quorate.codec.origin import IDENTITY_LEVEL
+from quorate.node.founding import Founding
 from quorate.node.peer_decisions import (
     AbortLink,
     AcceptLink,
@@ -32,6 +35,7 @@ from quorate.node.peer_decisions import (
     LinkT,
     LinkUp,
     RefuseLink,
+    RememberOrigin,
     RememberPeer,
     RetryNow,
     StartConnecting,
@@ -124,6 +128,7 @@ class PeerAdmission(Generic[LinkT]):
         data_ids: the data directories of other servers, as they were remembered.
         given_addresses: where other servers may listen, by the operator. If many have moved while
             none ran, no server can tell the others.
+        founding: of this server's node. Without it, the server is like one of an earlier release.
     """
 
     def __init__(
@@ -133,8 +138,12 @@ class PeerAdmission(Generic[LinkT]):
         *,
         data_ids: Mapping[NodeId, str],
         given_addresses: Mapping[NodeId, str] | None = None,
+        founding: Founding | None = None,
     ) -> None:
-        self._hello = hello
+        self._founding = founding
+        self._hello = (
+            hello if founding is None else msgspec.structs.replace(hello, origin=founding.origin)
+        )
         self._membership = membership
         self._data_ids = dict(data_ids)
         self._given_addresses = given_addresses or {}
@@ -153,7 +162,17 @@ class PeerAdmission(Generic[LinkT]):
     def hello_to(self, peer: NodeId | None, *, date_ms: int = 0) -> Hello:
         """Returns this server's hello to a peer; `peer` is None on an incoming link."""
         since = member_since(self._hello.data_id, self._hello.sender, self._membership)
-        return msgspec.structs.replace(self._hello, to=peer, member_since=since, date_ms=date_ms)
+        has_data = None if self._founding is None else self._founding.has_data
+        return msgspec.structs.replace(
+            self._hello, to=peer, member_since=since, date_ms=date_ms, has_data=has_data
+        )
+
+    def listens_to(self, peer: NodeId) -> bool:
+        """Tells whether a server's messages count: not while it has agreed to another founding."""
+        link = self.incoming(peer)
+        if link is None or self._founding is None:
+            return True
+        return not self._founding.is_foreign(self._links[link].hello)
 
     def incoming(self, peer: NodeId) -> LinkT | None:
         """Returns the present link on which a server sends."""
@@ -167,8 +186,10 @@ class PeerAdmission(Generic[LinkT]):
 
     # ------------------------------------------------------------------ members
 
-    def start(self) -> None:
+    def start(self, now: int = 0) -> None:
         """Connects to the members."""
+        self._review_founding(now)
+        self._remember_founders()
         for member in self._membership.configuration.members:
             self._peer(member.id).address = member.peer_address
             self._start_connecting(member.id)
@@ -201,6 +222,11 @@ class PeerAdmission(Generic[LinkT]):
         """Refuses servers that do not know this level from now on, and ends their links."""
         levels = msgspec.structs.replace(self._hello.levels, lowest=level)
         self._hello = msgspec.structs.replace(self._hello, levels=levels)
+        if self._founding is not None:
+            self._founding.level_raised(level)
+            self._store_origin()  # the links stay: the others compute the same identity
+            if level >= IDENTITY_LEVEL and not self._hello.origin.identity:
+                self._decisions += map(CloseLink, self._links)  # new hellos tell it
         self.members_changed(self._membership, now)
 
     def _judge_again(self, link: LinkT, now: int) -> None:
@@ -236,6 +262,77 @@ class PeerAdmission(Generic[LinkT]):
     def _peer(self, node: NodeId) -> _Peer[LinkT]:
         return self._peers.setdefault(node, _Peer())
 
+    # ------------------------------------------------------------------ the founding
+
+    def review_founding(self, now: int, *, has_waited: bool) -> None:
+        """Lets an empty node decide again; with `has_waited`, a majority may found the cluster."""
+        assert self._founding is not None
+        self._founding.set_has_waited(has_waited=has_waited)
+        self._review_founding(now)
+
+    def refused_by_data(self, peer: NodeId, now: int) -> None:
+        """Handles the refusal of a server with data, to which this one has connected."""
+        if self._founding is not None:
+            self._founding.refused_by_data(peer)
+            self._review_founding(now)
+
+    def log_begun(self) -> None:
+        """Tells the servers with another origin, by new links, that this one has data now."""
+        self._remember_founders()
+        for link, known in self._links.items():
+            if self._has_other_origin(known.hello):
+                self._decisions.append(CloseLink(link))
+
+    def _remember_founders(self) -> None:
+        """Lets a leader put the founders' directories in the members' list without a link."""
+        if self._founding is None or self._hello.has_joined:
+            return
+        for node, data_id in self._founding.final_origin.founders.items():
+            if node != self._hello.sender and self._data_ids.get(node) != data_id:
+                self._data_ids[node] = data_id
+                self._decisions.append(RememberPeer(node, data_id))
+
+    def _has_other_origin(self, theirs: Hello) -> bool:
+        return theirs.has_data is not None and theirs.origin != self._hello.origin
+
+    def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
+        """Passes a hello to the founding, unless it has reached the wrong server."""
+        is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
+        is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
+        if self._founding is not None and is_meant and is_peer:
+            self._founding.greeted(theirs, now)
+            self._review_founding(now)
+
+    def _review_founding(self, now: int) -> None:
+        if self._founding is None:
+            return
+        self._founding.review({known.hello.sender for known in self._links.values()}, now)
+        if self._store_origin():
+            self._decisions += map(CloseLink, self._links)
+
+    def _store_origin(self) -> bool:
+        """Has the origin stored, and announces it from now on; returns whether it has changed."""
+        assert self._founding is not None
+        origin = self._founding.origin
+        if origin == self._hello.origin:
+            return False
+        self._hello = msgspec.structs.replace(self._hello, origin=origin)
+        self._decisions.append(RememberOrigin(origin))
+        for node, data_id in origin.founders.items():
+            peer = self._peers.get(node)
+            if peer is not None and peer.hello is not None and peer.hello.data_id != data_id:
+                peer.hello = None  # of another founding, so it says nothing about this one
+        return True
+
+    def _is_out_of_date(self, mine: Hello, theirs: Hello) -> bool:
+        """Tells whether this server's hello on a new link would mislead the other server."""
+        if self._founding is None:
+            return False
+        has_got_data = self._founding.has_data and not mine.has_data
+        return mine.origin != self._hello.origin or (
+            has_got_data and self._has_other_origin(theirs)
+        )
+
     # ------------------------------------------------------------------ links
 
     def incoming_opened(self, link: LinkT) -> None:
@@ -265,9 +362,16 @@ class PeerAdmission(Generic[LinkT]):
             now: in microseconds.
             acknowledged: what that server has acknowledged to this one, if this one leads.
         """
-        refusal = self._refusal(mine, theirs, now, acknowledged)
+        self._note_hello(mine, theirs, now)
+        refusal = self._refusal(self.hello_to(mine.to), theirs, now, acknowledged)
         if refusal is not None:
             self._decisions.append(RefuseLink(link, refusal))
+            return
+        if self._founding is not None and mine.to is not None:
+            self._founding.accepted_by(theirs)
+            self._review_founding(now)
+        if self._is_out_of_date(mine, theirs):
+            self._decisions.append(CloseLink(link))
             return
         self._links[link] = _Link(theirs)
         peer = self._peers.pop(theirs.sender, None) or _Peer()
@@ -410,11 +514,12 @@ class PeerAdmission(Generic[LinkT]):
     ) -> Refusal | None:
         peer = self._peers.get(theirs.sender)
         previous = None if peer is None else peer.hello
+        remembered = mine.origin.founders.get(theirs.sender) or self._data_ids.get(theirs.sender)
         reason = refuse_reason(
             mine,
             theirs,
             membership=self._membership,
-            remembered_data_id=self._data_ids.get(theirs.sender),
+            remembered_data_id=remembered,
             previous=previous,
             is_second=peer is not None and self._is_second(theirs, peer, now),
             acknowledged=acknowledged,
@@ -427,6 +532,7 @@ class PeerAdmission(Generic[LinkT]):
             was_removed=theirs.cluster_id == self._hello.cluster_id
             and was_removed(theirs, self._membership),
             is_outdated=is_outdated(theirs, previous, acknowledged),
+            has_data=mine.shows_data,
         )
 
     def _is_second(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:

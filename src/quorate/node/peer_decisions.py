@@ -5,6 +5,7 @@ from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
+from quorate.codec.origin import Origin
 from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello, Refusal
 
@@ -55,6 +56,12 @@ class RememberPeer(msgspec.Struct, frozen=True):
     data_id: str
 
 
+class RememberOrigin(msgspec.Struct, frozen=True):
+    """Store durably which founding this server belongs to, before anything else is sent."""
+
+    origin: Origin
+
+
 class StartConnecting(msgspec.Struct, frozen=True):
     """Connect to a server now, and again whenever that fails or the link is lost.
 
@@ -101,6 +108,7 @@ Decision: TypeAlias = (
     | CloseLink[LinkT]
     | AbortLink[LinkT]
     | RememberPeer
+    | RememberOrigin
     | StartConnecting
     | RetryNow
     | StopConnecting

@@ -240,9 +240,14 @@ class Raft(ServerState):
             told = self.propose(encode_date(date_ms), now, kind=EntryKind.NO_OP)
             role.lacks_date = told is None
 
-    def allow_candidacy(self, *, is_allowed: bool) -> None:
-        """Sets whether this server may stand for election. It votes and follows in any case."""
-        self._may_stand = is_allowed
+    def abstain(self, *, is_abstaining: bool) -> None:
+        """Sets whether this server neither votes nor stands for election while its log is empty.
+
+        It may have lost its disk, and with it votes and entries. It follows a leader in any case.
+        """
+        self._is_abstaining = is_abstaining
+        if self._abstains() and not isinstance(self._role, Follower):
+            self._become_follower()
 
     def become_caretaker(self) -> None:
         """Lets this server lead only to pass its log on, because its state cannot be trusted.
@@ -350,7 +355,9 @@ class Raft(ServerState):
         if isinstance(message, PreVote):
             self._receive_pre_vote(sender, message)
             return
-        if isinstance(message, RequestVote) and self._disregards(sender, message):
+        if isinstance(message, RequestVote) and (
+            self._abstains() or self._disregards(sender, message)
+        ):
             self._votes.disregard(sender, message)
             return
         # "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert
@@ -448,7 +455,7 @@ class Raft(ServerState):
 
     def _stand_for_election(self) -> None:
         is_needless = self._is_caretaker and not self._blocks_election
-        if is_needless or not self._may_stand or not self._may_lead():
+        if is_needless or self._abstains() or not self._may_lead():
             self._role = Follower(election_deadline=self._new_election_deadline())
             return
         if not self._settings.pre_vote:
@@ -524,7 +531,8 @@ class Raft(ServerState):
             # while. Otherwise it would get no vote while this server receives a large proposal from
             # it, since that counts as hearing a leader.
             self._become_follower()
-        self._votes.answer_pre_vote(sender, question, hears_a_leader=self._hears_a_leader())
+        is_willing = not self._hears_a_leader() and not self._abstains()
+        self._votes.answer_pre_vote(sender, question, is_willing=is_willing)
         if self._is_caretaker:
             self._note_candidate(question)
         elif self._settings.spare_delay_us and self._should_stand_in_place_of(question):

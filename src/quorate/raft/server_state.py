@@ -81,7 +81,7 @@ class ServerState:
         self._patience_us = 0  # how much longer servers may be silent because of it
         self._patient_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
-        self._may_stand = True
+        self._is_abstaining = False
         self._is_caretaker = False
         self._blocks_election = False  # by a longer log, since this server last heard a leader
         self._delivery = Delivery(
@@ -329,6 +329,9 @@ class ServerState:
             return True
         before = self.membership.committed
         return before is not None and self._votes_in(before)
+
+    def _abstains(self) -> bool:
+        return self._is_abstaining and self._log.last_index == 0
 
     def _votes_in(self, configuration: Configuration) -> bool:
         """Whether this very server is a voter of a configuration.

@@ -51,11 +51,11 @@ class Votes:
             )
             self._outbox.send_after(self._persistence.promise_of_vote(), peer, request)
 
-    def answer_pre_vote(self, sender: NodeId, question: PreVote, *, hears_a_leader: bool) -> None:
+    def answer_pre_vote(self, sender: NodeId, question: PreVote, *, is_willing: bool) -> None:
         """Says whether this server would give its vote. That changes nothing."""
         granted = (
             question.term > self._persistence.current_term
-            and not hears_a_leader
+            and is_willing
             and self._persistence.log.is_up_to_date(
                 last_log_index=question.last_log_index, last_log_term=question.last_log_term
             )

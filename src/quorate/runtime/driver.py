@@ -57,6 +57,9 @@ class Peers(Protocol):
     def level_raised(self, level: int) -> None:
         """Takes in the level of the cluster after a change."""
 
+    def log_begun(self) -> None:
+        """Takes in that the node has its first entry or snapshot."""
+
 
 class Log(Protocol):
     """The durable log, as the driver sees it."""
@@ -135,6 +138,7 @@ class Driver:
         )
         self._batcher = Batcher()
         self._level = 1
+        self._is_log_empty = node.raft.last_index == 0
         self._needs_turn = False
         self._is_check_scheduled = False
         self._timer: asyncio.TimerHandle | None = None
@@ -151,10 +155,6 @@ class Driver:
     def start(self) -> None:
         """Schedules the first turn."""
         self._schedule_turn()
-
-    def allow_candidacy(self, *, is_allowed: bool) -> None:
-        """Sets whether the node may stand for election."""
-        self._replica.allow_candidacy(is_allowed=is_allowed)
 
     def stop(self) -> None:
         """Ignores everything that arrives from now on."""
@@ -381,6 +381,9 @@ class Driver:
         if self._batcher.needs_check:
             self._schedule_check()
         self._note_membership()
+        if self._is_log_empty and self._node.raft.last_index > 0:
+            self._is_log_empty = False
+            self._peers.log_begun()
         level = self._node.level
         if self._level < level.levels.highest and level.present != self._level:
             self._level = level.present

@@ -1,21 +1,14 @@
-"""Which cluster a node without data belongs to: a new one, or one that exists.
+"""Asks other nodes for their status, for a node without data, and times a founding.
 
-The command that starts a new cluster may be given at each start, for example in a unit file. So it
-is also given when the directory is empty because a disk was lost. A node that began anew there
-would have forgotten its votes, and several such nodes might elect a leader without data. The other
-members know that the cluster exists, if one of them runs:
+`node.founding` decides from the hellos of the members whether a new cluster begins. This module
+tells it when the time limit is over. It also ends a node that has no place in the cluster that
+exists, with an error that says what to do. For that it asks the members for their status: once
+before a directory is made, and then for as long as the log is empty, because after a power failure
+none of them may run yet.
 
-1. Before a directory is made, all are asked once.
-2. After a power failure, none may run yet. So a node with an empty log goes on asking, and does not
-   stand for election before all have answered or `PATIENCE_S` is over.
-3. Members that start still later refuse such a node (`wire.peer_hello`).
-
-With `quorate serve --rejoin`, step 2 has no time limit: a cluster begins only if all members are
-without data. The step then also holds for a node that has voted but has no entry: its candidate may
-have won, and have committed entries with a node that has lost them since.
-
-A member that refuses this node's password or TLS may know that the cluster exists. In step 1 that
-ends the start; in step 2 the node waits until that member answers or has stopped.
+A member that refuses this node's password or TLS may know that the cluster exists. Before a
+directory is made, that ends the start. Later the time limit does not end until that member answers
+or has stopped.
 
 A node that is to join an existing cluster asks as long as it takes: the cluster may start later.
 """
@@ -25,6 +18,7 @@ import logging
 import math
 from collections.abc import Callable, Sequence
 
+from quorate.node.founding import Founding
 from quorate.node.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.access import Access
@@ -32,10 +26,11 @@ from quorate.runtime.ask import (
     AccessRefusedError,
     NoAnswerError,
     UncheckedLoginError,
-    ask_statuses,
     read_status,
 )
+from quorate.runtime.clock import monotonic_us
 from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.peer_links import PeerLinks
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity
 
@@ -46,7 +41,7 @@ ACCESS_ADVICE = (
     "TLS a certificate of the cluster's authority (--tls-dir)"
 )
 _ANSWER_TIMEOUT_S = 2.0
-_ASK_MEMBERS_EVERY_S = 0.1
+_ASK_MEMBERS_EVERY_S = 0.25
 _ASK_AFTER_REFUSAL_S = 1.0
 _LOG_WAIT_AFTER_S = 1.0
 _ASK_CLUSTER_EVERY_S = 0.5
@@ -55,8 +50,12 @@ _REPEAT_WARNING_S = 30.0
 log = logging.getLogger("quorate")
 
 
-class MemberRefusesError(Exception):
-    """A member refuses this node's password or TLS, and may know that the cluster exists."""
+class StartError(Exception):
+    """The server cannot start; the text says what is wrong and what to do."""
+
+
+class ClusterExistsError(StartError):
+    """The node has no data and was to begin a cluster, but a member says that it exists."""
 
 
 def has_data(data_dir: str, surroundings: ServerEnvironment) -> bool:
@@ -71,103 +70,137 @@ def has_data(data_dir: str, surroundings: ServerEnvironment) -> bool:
 # --------------------------------------------------------------------- a new cluster
 
 
-async def why_not_new(
-    cluster_id: str,
-    node: NodeId,
-    members: Sequence[Member],
-    *,
-    data_id: str = "",
-    patience_s: float = 0.0,
-    access: Callable[[], Access] = Access,
-) -> str | None:
-    """Returns why this node must not start a new cluster: it exists. None if no member says so.
+class Inquiry:
+    """Asks the other members of a new cluster whether it exists.
 
     Args:
         cluster_id: of the new cluster.
         node: this node, which has no data.
         members: the members of the new cluster.
         data_id: of this node's directory; empty if there is none yet.
-        patience_s: for how long members that do not answer are asked again; may be infinite.
         access: returns how to log in at the members.
+    """
+
+    def __init__(
+        self,
+        cluster_id: str,
+        node: NodeId,
+        members: Sequence[Member],
+        *,
+        data_id: str = "",
+        access: Callable[[], Access] = Access,
+    ) -> None:
+        self._cluster_id = cluster_id
+        (self._own,) = (member for member in members if member.id == node)
+        self._servers = [member.client_address for member in members if member.id != node]
+        self._data_id = data_id
+        self._access = access
+        self._refusals: dict[str, str] = {}
+
+    @property
+    def doubt(self) -> str:
+        """Why the answers do not tell; empty unless a member refuses this node."""
+        return _doubt(self._cluster_id, self._refusals) if self._refusals else ""
+
+    async def ask(self) -> None:
+        """Asks each member once.
+
+        Raises:
+            ClusterExistsError: the cluster exists, and does not know this directory.
+            StartError: a member has the data of another cluster.
+        """
+        statuses = await asyncio.gather(
+            *(_ask_member(server, self._access(), self._refusals) for server in self._servers)
+        )
+        answers = list(filter(None, statuses))
+        for status in answers:
+            command = _command_to_admit(status, self._cluster_id, self._own.id, self._data_id)
+            if command is not None:
+                raise ClusterExistsError(_reason(status, self._own, command))
+        # A member with the data of this cluster shows that nothing is founded here.
+        with_data = [status for status in answers if status.last_index]
+        if with_data and all(status.cluster_id != self._cluster_id for status in with_data):
+            raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
+
+
+async def attend_founding(
+    founding: Founding,
+    links: PeerLinks,
+    identity: Identity,
+    *,
+    patience_s: float,
+    inquiry: Inquiry | None = None,
+) -> None:
+    """Lets an empty node review its founding, and logs what it waits for, until it has data.
+
+    Args:
+        founding: of the node.
+        links: of the node.
+        identity: of its directory.
+        patience_s: after which a majority is enough; may be infinite.
+        inquiry: None if the members have no port for clients.
 
     Raises:
-        MemberRefusesError: only if `patience_s` is 0.
+        StartError: see `Inquiry.ask`.
     """
-    silent = [member.client_address for member in members if member.id != node]
     now = asyncio.get_running_loop().time
     began_at = now()
     log_at = began_at + _LOG_WAIT_AFTER_S
-    refusals: dict[str, str] = {}
-    while True:
+    doubt, origin = "", founding.origin
+    while not founding.has_data:
         # Decided before asking: this machine may stand still until the others have started.
-        is_last = now() >= began_at + patience_s
-        known_refusals = set(refusals)
-        statuses = await asyncio.gather(*(_ask_member(one, access(), refusals) for one in silent))
-        for status in filter(None, statuses):
-            command = _command_to_admit(status, cluster_id, node, data_id)
-            if command is not None:
-                (own,) = (member for member in members if member.id == node)
-                return _reason(status, own, command)
-        silent = [server for server, status in zip(silent, statuses, strict=True) if not status]
-        if not silent or (math.isinf(patience_s) and _has_begun_with(data_id, statuses)):
-            return None
-        if refusals:
-            doubt = _doubt(cluster_id, refusals)
-            if not patience_s:
-                raise MemberRefusesError(doubt)
-            if refusals.keys() - known_refusals:
-                log.warning("the first election waits: %s", doubt)
-            await asyncio.sleep(_ASK_AFTER_REFUSAL_S)
-            continue
-        if is_last:
-            break
-        if now() >= log_at:
+        has_waited = now() >= began_at + patience_s
+        if inquiry is not None:
+            await inquiry.ask()
+            if inquiry.doubt not in ("", doubt):
+                log.warning("the first election waits: %s", inquiry.doubt)
+            doubt = inquiry.doubt
+        links.review_founding(has_waited=has_waited and not doubt)
+        if founding.origin != origin:
+            origin = founding.origin
+            _log_omitted(founding, identity)
+        if now() >= log_at and not doubt and not founding.has_data:
             log_at = now() + _REPEAT_WARNING_S
-            _log_wait(cluster_id, silent, patience_s)
-        await asyncio.sleep(_ASK_MEMBERS_EVERY_S)
-    if patience_s:
+            _log_wait(founding, identity, patience_s)
+        await asyncio.sleep(_ASK_AFTER_REFUSAL_S if doubt else _ASK_MEMBERS_EVERY_S)
+
+
+def _log_omitted(founding: Founding, identity: Identity) -> None:
+    omitted = [
+        member.id for member in identity.members if member.id not in founding.origin.founders
+    ]
+    if omitted and identity.node not in omitted and not founding.members_with_data:
         log.warning(
             "beginning cluster %s without an answer of %s. If it is not new, stop this node",
-            cluster_id,
-            ", ".join(silent),
+            identity.cluster_id,
+            _addresses(identity, omitted),
         )
-    return None
 
 
-async def why_not_member(identity: Identity, access: Callable[[], Access]) -> str | None:
-    """Waits until the first leader lists this node's directory; returns why it lists another one.
-
-    A node may lose its directory after the other members have met it, and before the first
-    election. They refuse its new directory, but their status shows the old one only afterwards.
-    """
-    servers = [member.client_address for member in identity.members if member.id != identity.node]
-    (own,) = (member for member in identity.members if member.id == identity.node)
-    while True:
-        statuses = await ask_statuses(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access())
-        if _has_begun_with(identity.data_id, statuses):
-            return None
-        for status in filter(None, statuses):
-            command = _command_to_admit(status, identity.cluster_id, own.id, identity.data_id)
-            if command is not None:
-                return _reason(status, own, command)
-        await asyncio.sleep(_ASK_CLUSTER_EVERY_S)
-
-
-def _has_begun_with(data_id: str, statuses: Sequence[NodeStatus | None]) -> bool:
-    """Whether a leader has made this directory a member, so that there is nothing to wait for."""
-    members = [member for status in filter(None, statuses) for member in status.members]
-    return any(member.data_id == data_id for member in members)
+def _log_wait(founding: Founding, identity: Identity, patience_s: float) -> None:
+    silent = founding.silent_members(monotonic_us())
+    if founding.members_with_data:
+        log.info(
+            "this node has no data, and node %d has: it waits for a leader to send them",
+            founding.members_with_data[0],
+        )
+    elif silent:
+        limit = (
+            ": with --rejoin, a cluster begins only when all its members run"
+            if math.isinf(patience_s)
+            else f", {patience_s:g} s at most"
+        )
+        log.info(
+            "the first election of cluster %s waits for %s%s",
+            identity.cluster_id,
+            _addresses(identity, silent),
+            limit,
+        )
 
 
-def _log_wait(cluster_id: str, silent: Sequence[str], patience_s: float) -> None:
-    limit = (
-        ": with --rejoin, a cluster begins only when all its members run"
-        if math.isinf(patience_s)
-        else f", {patience_s:g} s at most"
-    )
-    log.info(
-        "the first election of cluster %s waits for %s%s", cluster_id, ", ".join(silent), limit
-    )
+def _addresses(identity: Identity, nodes: Sequence[NodeId]) -> str:
+    members = (member for member in identity.members if member.id in nodes)
+    return ", ".join(member.client_address or member.peer_address for member in members)
 
 
 async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> NodeStatus | None:
@@ -210,6 +243,18 @@ def _reason(status: NodeStatus, own: Member, command: str) -> str:
         f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
         f"of --initialize and --member, and let it in with `quorate member {command} {here} "
         f"--servers {there}`"
+    )
+
+
+def _reason_of_other_cluster(status: NodeStatus, cluster_id: str, own: Member) -> str:
+    there, here = status.client_address, own.client_address
+    return (
+        f"cluster {cluster_id} is not begun, because its member at {there} has the data of cluster "
+        f"{status.cluster_id}. If that cluster has replaced {cluster_id}, start this node on an "
+        f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
+        f"of --initialize and --member, and let it in with `quorate member add {here} --servers "
+        f"{there}`; with --rejoin, give `--initialize {status.cluster_id}`. If not, correct "
+        "--member"
     )
 
 

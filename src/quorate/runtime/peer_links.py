@@ -14,6 +14,7 @@ from typing import Protocol
 
 from quorate.clerk.addresses import parse_address
 from quorate.clerk.backoff import Backoff
+from quorate.node.founding import Founding
 from quorate.node.peer_admission import PeerAdmission
 from quorate.node.peer_decisions import (
     AbortLink,
@@ -23,6 +24,7 @@ from quorate.node.peer_decisions import (
     LinkDown,
     LinkUp,
     RefuseLink,
+    RememberOrigin,
     RememberPeer,
     RetryNow,
     StartConnecting,
@@ -97,7 +99,8 @@ class PeerLinks:
     Args:
         hello: what this server says of itself; `to` and `member_since` are filled in.
         membership: the members, as this server knows them.
-        store: remembers the data directories of other servers.
+        store: remembers the origin, and the data directories of other servers.
+        founding: see `PeerAdmission`.
         rng: for the pauses between attempts to connect.
         given_addresses: where other servers may listen besides, by the operator.
         connect_address: where to connect so as to reach a listener's address; by default, there.
@@ -117,6 +120,7 @@ class PeerLinks:
         *,
         store: Store,
         rng: random.Random,
+        founding: Founding | None = None,
         given_addresses: Mapping[NodeId, str] | None = None,
         connect_address: Callable[[str], str] = str,
         on_failure: Callable[[StorageError], None] | None = None,
@@ -130,6 +134,7 @@ class PeerLinks:
             membership,
             data_ids=store.identity.peer_data_ids,
             given_addresses=given_addresses,
+            founding=founding,
         )
         self._store = store
         self._rng = rng
@@ -154,7 +159,7 @@ class PeerLinks:
     def start(self, listener: Listener) -> None:
         """Connects to the other servers. Only then may they connect to this one."""
         self._listener = listener
-        self._admission.start()
+        self._admission.start(monotonic_us())
         self._carry_out_decisions()
 
     def incoming_protocol(self) -> asyncio.BaseProtocol:
@@ -175,6 +180,16 @@ class PeerLinks:
     def level_raised(self, level: int) -> None:
         """See `PeerAdmission`."""
         self._admission.level_raised(level, monotonic_us())
+        self._carry_out_decisions()
+
+    def log_begun(self) -> None:
+        """See `PeerAdmission`."""
+        self._admission.log_begun()
+        self._carry_out_decisions()
+
+    def review_founding(self, *, has_waited: bool) -> None:
+        """See `PeerAdmission`."""
+        self._admission.review_founding(monotonic_us(), has_waited=has_waited)
         self._carry_out_decisions()
 
     def members_changed(self, membership: Membership) -> None:
@@ -240,9 +255,14 @@ class PeerLinks:
             self._listener.removed()
         if error.is_outdated:
             self._use_store(self._store.mark_outdated)
+        if error.has_data and protocol.mine.to is not None:
+            self._admission.refused_by_data(protocol.mine.to, monotonic_us())
+            self._carry_out_decisions()
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
         """Passes messages on; none if a part of a large one was delivered, in either direction."""
+        if not self._admission.listens_to(sender):
+            return
         if messages:
             self._listener.received(sender, messages)
         else:
@@ -285,6 +305,8 @@ class PeerLinks:
                 case RememberPeer(peer, data_id):
                     self._use_store(partial(self._store.remember_peer, peer, data_id))
                     self._listener.peer_identified(peer, data_id)
+                case RememberOrigin(origin):
+                    self._use_store(partial(self._store.remember_origin, origin))
                 case LinkUp(peer, hello):
                     if peer in self._retry_now:  # else `StopConnecting` has come just before
                         self._retry_now[peer].clear()

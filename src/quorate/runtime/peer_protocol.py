@@ -261,6 +261,8 @@ class PeerProtocol(asyncio.Protocol):
     def send(self, messages: list[PeerMessage]) -> None:
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
+        if self._is_unwanted:  # this server's hello on it may be out of date
+            return
         buffered = self._transport.get_write_buffer_size()
         unsent = buffered + self._connection.waiting_bytes
         if buffered < self._max_buffered_bytes and unsent < MAX_UNSENT_BYTES:

@@ -31,10 +31,12 @@ from quorate.replica.state_machine import StateMachine
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.driver import Driver
+from quorate.runtime.founding import attend_founding
 from quorate.runtime.listening import listen
 from quorate.runtime.log_writer import LogWriter
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.peer_links import PeerLinks
+from quorate.runtime.process_setup import report_failure
 from quorate.runtime.snapshot_worker import SnapshotWorker
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.storage.identity import has_identity
@@ -43,6 +45,9 @@ from quorate.wire.announcement import COMPARISON, FEATURES
 from quorate.wire.peer_hello import Hello
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 from quorate.wire.resp_reply import RespVersion, encode_reply
+
+FOUNDING_PATIENCE_S = 0.5
+"""How long a new cluster waits for members that do not answer. Its first calls wait meanwhile."""
 
 _log = logging.getLogger("quorate")
 
@@ -228,6 +233,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             hello,
             node.raft.membership,
             store=store,
+            founding=node.founding,
             rng=rng,
             given_addresses={member.id: member.peer_address for member in self._members},
             on_failure=self._fail,
@@ -247,6 +253,10 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         self._stack.push_async_callback(self._stop)
         await listeners.accept(links.incoming_protocol)
         driver.start()
+        founding = attend_founding(node.founding, links, identity, patience_s=FOUNDING_PATIENCE_S)
+        attending = asyncio.create_task(founding)
+        attending.add_done_callback(report_failure)
+        self._stack.callback(attending.cancel)
 
     def _open_store(self, disk: DirectoryDisk) -> Store:
         if not has_identity(disk):

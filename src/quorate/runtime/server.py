@@ -44,11 +44,12 @@ from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
     ACCESS_ADVICE,
     PATIENCE_S,
-    MemberRefusesError,
+    ClusterExistsError,
+    Inquiry,
+    StartError,
+    attend_founding,
     cluster_to_join,
     has_data,
-    why_not_member,
-    why_not_new,
 )
 from quorate.runtime.free_space import FreeSpace
 from quorate.runtime.handshakes import Handshakes
@@ -74,6 +75,7 @@ from quorate.runtime.web.port import serving_http
 from quorate.runtime.web.site import Site
 from quorate.runtime.web.visit import RunningNode
 from quorate.storage.disk import Disk
+from quorate.storage.errors import StorageError
 from quorate.storage.identity import Identity, has_identity, load_identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
 from quorate.storage.store import Store
@@ -136,14 +138,6 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Bytes of each new segment of the log."""
         bound = self.settings.snapshots.max_raft_state
         return DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
-
-
-class StartError(Exception):
-    """The server cannot start; the text says what is wrong and what to do."""
-
-
-class ClusterExistsError(StartError):
-    """The node has no data and was to begin a cluster, but a member says that it exists."""
 
 
 class _Stop:
@@ -283,8 +277,6 @@ async def _run(
     rng = random.Random(secrets.randbits(64))
     info = _node_info(config, tls, identity, clients, peers)
     durable = store.take_durable_state()
-    has_no_log = not durable.entries and durable.snapshot.index == 0
-    is_founding = len(identity.members) > 1 and (has_no_log if config.rejoins else durable.is_blank)
     node = Node(
         identity,
         durable=durable,
@@ -307,6 +299,7 @@ async def _run(
         node.raft.membership,
         store=store,
         rng=rng,
+        founding=node.founding,
         given_addresses={member.id: member.peer_address for member in config.members},
         connect_address=connect_address,
         tls=tls,
@@ -325,7 +318,6 @@ async def _run(
     archiving = ArchiveService(config.archive, node, store)
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
-    driver.allow_candidacy(is_allowed=not is_founding)
     links.start(driver)
     spools = SpoolSpace(config.data_dir, config.settings.limits.at_level(WORK_LEVEL), stop.fail)
     limit_garbage_collection()
@@ -343,8 +335,8 @@ async def _run(
             _log_start(info, identity.node, config.memory)
             driver.start()
             archiving.start()
-            if is_founding:
-                await _found(config, driver, identity, partial(_access, config, tls), stop)
+            if identity.members:
+                await _found(config, node, links, partial(_access, config, tls), identity, stop)
             await stop.wait()
     await _leave(driver, stop, timeout_s=config.settings.stop_timeout_s)
     driver.stop()
@@ -486,29 +478,28 @@ def _log_start(info: NodeInfo, node: NodeId, memory: Memory) -> None:
 
 async def _found(
     config: ServerConfig,
-    driver: Driver,
-    identity: Identity,
+    node: Node,
+    links: PeerLinks,
     access: Callable[[], Access],
+    identity: Identity,
     stop: _Stop,
 ) -> None:
-    """Lets a node without data stand for election once the cluster is known to be new."""
-    asking = asyncio.create_task(
-        why_not_new(
-            identity.cluster_id,
-            identity.node,
-            identity.members,
-            data_id=identity.data_id,
-            patience_s=math.inf if config.rejoins else PATIENCE_S,
-            access=access,
-        )
+    """Attends the founding until the node has data; stops the node if it has no place there."""
+    inquiry = Inquiry(
+        identity.cluster_id,
+        identity.node,
+        identity.members,
+        data_id=identity.data_id,
+        access=access,
     )
-    reason = await _unless_stopped(asking, stop)
-    if reason is None:
-        driver.allow_candidacy(is_allowed=True)
-    if reason is None and config.rejoins:
-        reason = await _unless_stopped(asyncio.create_task(why_not_member(identity, access)), stop)
-    if reason is not None:
-        stop.fail(ClusterExistsError(reason))
+    patience_s = math.inf if config.rejoins else PATIENCE_S
+    attending = attend_founding(
+        node.founding, links, identity, patience_s=patience_s, inquiry=inquiry
+    )
+    try:
+        await _unless_stopped(asyncio.create_task(attending), stop)
+    except (StartError, StorageError) as error:
+        stop.fail(error)
 
 
 async def _unless_stopped(task: asyncio.Task[ResultT], stop: _Stop) -> ResultT | None:
@@ -557,12 +548,10 @@ async def _check_is_new(
     if not any(member.id == config.node for member in config.members):
         raise StartError(f"node {config.node} is not among the members of the new cluster")
     access = partial(_access, config, tls)
-    try:
-        reason = await why_not_new(config.initialize, config.node, config.members, access=access)
-    except MemberRefusesError as error:
-        raise StartError(str(error)) from error
-    if reason is not None:
-        raise ClusterExistsError(reason)
+    inquiry = Inquiry(config.initialize, config.node, config.members, access=access)
+    await inquiry.ask()
+    if inquiry.doubt:
+        raise StartError(inquiry.doubt)
 
 
 async def _open_store(config: ServerConfig, tls: NodeTls | None, disk: Disk, stop: _Stop) -> Store:

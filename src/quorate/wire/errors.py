@@ -42,9 +42,18 @@ class PeerRefusedError(PeerProtocolError):
     Attributes:
         was_removed: whether the reason is that this server was removed from the cluster.
         is_outdated: whether the reason is that a later data directory of this node exists.
+        has_data: whether the other server has an entry or a snapshot.
     """
 
-    def __init__(self, text: str, *, was_removed: bool = False, is_outdated: bool = False) -> None:
+    def __init__(
+        self,
+        text: str,
+        *,
+        was_removed: bool = False,
+        is_outdated: bool = False,
+        has_data: bool = False,
+    ) -> None:
         super().__init__(text)
         self.was_removed = was_removed
         self.is_outdated = is_outdated
+        self.has_data = has_data

@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 
 from quorate.codec.errors import DecodeError
+from quorate.codec.origin import IDENTITY_LEVEL, NO_ORIGIN, Origin
 from quorate.raft.configuration import MAX_NODE_ID, Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, describe_rules
@@ -52,6 +53,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         first_index: the last index of its log then; None if unknown.
         date_ms: what its clock shows, in milliseconds since 1970; 0 from an earlier release.
         memory_bytes: the memory that its process may use; 0 if unknown.
+        has_data: whether it has an entry or a snapshot; None from an earlier release.
+        origin: of its cluster. Without data, the sender may still change it (`node.founding`).
     """
 
     version: int = PROTOCOL_VERSION
@@ -71,6 +74,13 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     first_index: int | None = None
     date_ms: int = 0
     memory_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
+    has_data: bool | None = None
+    origin: Origin = NO_ORIGIN
+
+    @property
+    def shows_data(self) -> bool:
+        """Whether the sender has data, as far as the hello of any release tells."""
+        return bool(self.has_data or self.first_index or self.member_since)
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -81,11 +91,13 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
         was_removed: the refused server was removed from the cluster.
         is_outdated: its data directory is not the latest of its node, so it must never run on that
             directory again.
+        has_data: the refusing server has an entry or a snapshot.
     """
 
     reason: str
     was_removed: bool = False
     is_outdated: bool = False
+    has_data: bool = False
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -168,6 +180,24 @@ def member_since(data_id: str, node: NodeId, membership: Membership) -> int:
     return membership.committed_index if me is not None and me.data_id == data_id else 0
 
 
+def _is_of_other_founding(
+    mine: Hello, theirs: Hello, membership: Membership, remembered_data_id: str | None
+) -> bool:
+    """Tells whether two servers have the data of two clusters that were founded under one id."""
+    origin = mine.origin
+    if not (mine.has_data and theirs.shows_data and origin.identity):
+        return False
+    if theirs.origin.identity:
+        return theirs.origin.identity != origin.identity
+    # Data without an identity are older than a cluster that was founded with one, unless a node of
+    # an earlier release has got them there. Such nodes may join a cluster made from old data.
+    if not origin.founders or (origin.predecessors and mine.levels.lowest < IDENTITY_LEVEL):
+        return False
+    member = membership.configuration.member(theirs.sender)
+    known = (remembered_data_id, None if member is None else member.data_id)
+    return theirs.data_id not in known and not was_removed(theirs, membership)
+
+
 def refuse_reason(
     mine: Hello,
     theirs: Hello,
@@ -214,21 +244,11 @@ def refuse_reason(
     level_reason = _level_reason(mine, theirs)
     if level_reason is not None:
         return level_reason
-    if they == me:
-        return (
-            f"the servers at both ends say that they are node {me}: give each server an id of "
-            "its own, and check that no member's peer address leads back to the node itself"
-        )
-    if theirs.to not in (None, me):
-        return (
-            f"node {they} means to reach node {theirs.to}, but reached node {me}: "
-            "check the members' peer addresses"
-        )
-    if mine.to not in (None, they):
-        return (
-            f"node {me} means to reach node {mine.to}, but reached node {they}: "
-            "check the members' peer addresses"
-        )
+    address_reason = _address_reason(mine, theirs)
+    if address_reason is not None:
+        return address_reason
+    if _is_of_other_founding(mine, theirs, membership, remembered_data_id):
+        return _founding_reason(mine, theirs)
     copy_reason = _copy_reason(theirs, previous, acknowledged, is_second=is_second)
     if copy_reason is not None:
         return copy_reason
@@ -263,6 +283,40 @@ def refuse_reason(
             f"start it on an empty one with `quorate serve --join`, and `quorate member rejoin` it"
         )
     return None
+
+
+def _address_reason(mine: Hello, theirs: Hello) -> str | None:
+    """Returns why a connection is refused that has reached the wrong server."""
+    me, they = mine.sender, theirs.sender
+    if they == me:
+        return (
+            f"the servers at both ends say that they are node {me}: give each server an id of "
+            "its own, and check that no member's peer address leads back to the node itself"
+        )
+    if theirs.to not in (None, me):
+        return (
+            f"node {they} means to reach node {theirs.to}, but reached node {me}: "
+            "check the members' peer addresses"
+        )
+    if mine.to not in (None, they):
+        return (
+            f"node {me} means to reach node {mine.to}, but reached node {they}: "
+            "check the members' peer addresses"
+        )
+    return None
+
+
+def _founding_reason(mine: Hello, theirs: Hello) -> str:
+    first, second = (
+        f"node {hello.sender} has the data of identity {hello.origin.identity or '(none)'}"
+        for hello in sorted((mine, theirs), key=lambda hello: hello.sender)
+    )
+    return (
+        f"cluster {mine.cluster_id!r} was founded twice: {first}, and {second}. Decide which data "
+        "to keep: `quorate status` shows both. If those of the nodes that serve, stop the others, "
+        "start them on empty directories with `quorate serve --join`, and `quorate member rejoin` "
+        "them. If not, stop all nodes, and `quorate recover` a node with the right data"
+    )
 
 
 def _level_reason(mine: Hello, theirs: Hello) -> str | None:

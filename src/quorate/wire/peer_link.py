@@ -127,7 +127,7 @@ class PeerConnection:
         """
         self._state = _State.CLOSED
         magic = b"" if self._greeted else MAGIC
-        refusal = Refusal(reason, was_removed, is_outdated)
+        refusal = Refusal(reason, was_removed, is_outdated, self._mine.shows_data)
         return magic + encode_frame(FrameKind.REFUSAL, encode_refusal(refusal))
 
     def dismiss(self, reason: str) -> bytes:
@@ -315,6 +315,7 @@ class PeerConnection:
             f"{self._name()} refuses this server: {_printable(refusal.reason)}",
             was_removed=refusal.was_removed,
             is_outdated=refusal.is_outdated,
+            has_data=refusal.has_data,
         )
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from quorate.node.founding import Founding
 from quorate.node.peer_admission import PeerAdmission
 from quorate.node.peer_decisions import (
     AbortLink,
@@ -20,6 +21,7 @@ from quorate.node.peer_decisions import (
     LinkDown,
     LinkUp,
     RefuseLink,
+    RememberOrigin,
     RememberPeer,
     RetryNow,
     StartConnecting,
@@ -43,6 +45,8 @@ from quorate.wire.peer_hello import (
 
 _DISMISSAL_US = 1_000_000
 """As `runtime.peer_links.DISMISSAL_S`."""
+_REVIEW_EVERY_US = 250_000
+"""As in `runtime.founding.attend_founding`."""
 
 
 class LinksOwner(Protocol):
@@ -85,11 +89,13 @@ class _Link:
     Attributes:
         caller: the process that opened it.
         called: the other one.
+        hello: of the caller, as it was sent.
         is_judged: the called process has received the hello.
         is_over: the link has ended, which its ends may not have noticed yet.
     """
 
-    def __init__(self, caller: "PeerLinks", called: "PeerLinks") -> None:
+    def __init__(self, caller: "PeerLinks", called: "PeerLinks", hello: Hello) -> None:
+        self.hello = hello
         self.caller = caller
         self.called = called
         self.is_judged = False
@@ -114,6 +120,7 @@ class PeerLinks:
         hello: of its server; `to` and `member_since` are filled in.
         membership: the members, as the server knows them.
         owner: the server.
+        founding: of its node.
         store: remembers the data directories of other servers.
         network: carries hellos, refusals and messages.
         draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
@@ -128,6 +135,7 @@ class PeerLinks:
         membership: Membership,
         *,
         owner: LinksOwner,
+        founding: Founding,
         store: Store,
         network: Network,
         draw_pause: Callable[[], int],
@@ -139,8 +147,10 @@ class PeerLinks:
         self.network = network
         self._level = 1
         self._admission = PeerAdmission[_Link](
-            hello, membership, data_ids=store.identity.peer_data_ids
+            hello, membership, data_ids=store.identity.peer_data_ids, founding=founding
         )
+        self._founding = founding
+        self._is_log_empty = not founding.has_data
         self._membership = membership
         self._owner = owner
         self._store = store
@@ -153,10 +163,23 @@ class PeerLinks:
         self._timers: dict[NodeId, int] = {}  # the latest timer of each peer to connect to
         self._timers_set = 0
 
-    def start(self) -> None:
-        """Connects to the members."""
-        self._admission.start()
+    def start(self, *, patience_us: int | None) -> None:
+        """Connects to the members; after `patience_us` a majority may found the cluster."""
+        now = self._owner.clock.now
+        self._admission.start(now)
+        self._review_founding(None if patience_us is None else now + patience_us)
+
+    def _review_founding(self, waits_until: int | None) -> None:
+        now = self._owner.clock.now
+        has_waited = waits_until is not None and now >= waits_until
+        self._admission.review_founding(now, has_waited=has_waited)
         self._carry_out_decisions()
+        if not self._founding.has_data:
+            self.do_after(_REVIEW_EVERY_US, partial(self._review_founding, waits_until))
+
+    def listens_to(self, peer: NodeId) -> bool:
+        """See `PeerAdmission`."""
+        return self._admission.listens_to(peer)
 
     def end(self) -> None:
         """Ends all links with the process."""
@@ -170,19 +193,18 @@ class PeerLinks:
             deliver = partial(link.called.message_arrived, link)
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
 
-    def level_raised(self, level: int) -> None:
-        """See `PeerAdmission`."""
-        if level != self._level:
-            self._level = level
-            self._admission.level_raised(level, self._owner.clock.now)
-            self._carry_out_decisions()
-
-    def members_changed(self, membership: Membership) -> None:
-        """Applies the members' list, if it has changed."""
+    def turn_ended(self, membership: Membership, level: int) -> None:
+        """Applies what has changed: the members' list, the first entry, the level."""
         if membership != self._membership:
             self._membership = membership
             self._admission.members_changed(membership, self._owner.clock.now)
-            self._carry_out_decisions()
+        if self._is_log_empty and self._founding.has_data:
+            self._is_log_empty = False
+            self._admission.log_begun()
+        if level != self._level:
+            self._level = level
+            self._admission.level_raised(level, self._owner.clock.now)
+        self._carry_out_decisions()
 
     def break_with(self, peer: NodeId) -> None:
         """Breaks the links with another server."""
@@ -190,7 +212,7 @@ class PeerLinks:
             if link is not None:
                 link.close()
 
-    def _carry_out_decisions(self) -> None:
+    def _carry_out_decisions(self) -> None:  # noqa: PLR0912 - one for each decision
         for decision in self._admission.take_decisions():
             match decision:
                 case AcceptLink(link):
@@ -208,6 +230,8 @@ class PeerLinks:
                 case RememberPeer(peer, data_id):
                     self._store.remember_peer(peer, data_id)
                     self._owner.peer_identified(peer, data_id)
+                case RememberOrigin(origin):
+                    self._store.remember_origin(origin)
                 case StartConnecting(peer):
                     self._connect(peer)
                 case RetryNow(peer):
@@ -239,9 +263,10 @@ class PeerLinks:
         called = self._peer(peer)
         if called is None:
             return
-        link = self._attempts[peer] = _Link(self, called)
+        hello = self._admission.hello_to(peer, date_ms=self._owner.date_ms)
+        link = self._attempts[peer] = _Link(self, called, hello)
         self._links[link] = None
-        mine = encode_hello(self._admission.hello_to(peer, date_ms=self._owner.date_ms))
+        mine = encode_hello(hello)
         self.network.carry(self.me, peer, mine, partial(called.hello_arrived, link, mine))
 
     def _abandon_attempt(self, peer: NodeId) -> None:
@@ -292,7 +317,7 @@ class PeerLinks:
             self._admission.incoming_opened(link)
         self._admission.hello_received(
             link,
-            self._admission.hello_to(link.called.me if is_caller else None),
+            link.hello if is_caller else self._admission.hello_to(None),
             theirs,
             self._owner.clock.now,
             acknowledged=self._owner.acknowledged_by(theirs.sender),
@@ -310,6 +335,9 @@ class PeerLinks:
         link.close()
         if refusal.is_outdated:
             self._store.mark_outdated()
+        if refusal.has_data and link.caller is self:
+            self._admission.refused_by_data(link.called.me, self._owner.clock.now)
+            self._carry_out_decisions()
 
     def message_arrived(self, link: _Link, message: PeerMessage) -> None:
         """Handles a message from the other end."""

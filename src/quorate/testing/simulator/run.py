@@ -22,6 +22,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         scripts: clients run Lua scripts and functions, some of which reach a limit.
         redis_clients: two connections of `quorate.Redis` send pipelines and transactions.
         slices: commands pause at drawn places, and servers execute them at different speeds.
+        foundings: how many foundings of other clusters follow the run (`foundings`).
         tempo: faults come this many times less often; clients make longer pauses, and time-outs
             between servers are longer.
         without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
@@ -37,6 +38,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     scripts: bool = False
     redis_clients: bool = False
     slices: bool = False
+    foundings: int = 0
     tempo: int = 1
     without: tuple[str, ...] = ()
 
@@ -74,6 +76,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--scripts"] * self.scripts
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
+        words += [f"--foundings {self.foundings}"] * (self.foundings > 0)
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
         return " ".join(words)
@@ -96,6 +99,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
     scripts: bool = False,
     redis_clients: bool = False,
     slices: bool | None = None,
+    foundings: int = 0,
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
@@ -112,6 +116,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
         scripts=scripts,
         redis_clients=redis_clients,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
+        foundings=foundings,
         tempo=drawn_tempo if tempo is None else tempo,
         without=without,
     )

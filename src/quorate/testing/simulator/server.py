@@ -41,6 +41,9 @@ from quorate.wire.peer_hello import Hello
 FIRST_DATE_MS = 1_700_000_000_000
 """The true date when a run begins."""
 
+_PATIENCE_US = 10_000_000
+"""As `runtime.founding.PATIENCE_S`."""
+
 _SLICED_TABLE = msgspec.structs.replace(
     TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
 )
@@ -68,6 +71,7 @@ class SimulatedServer:
         founders: the members that the cluster is started with; none if this server joins later.
         disk: its disk, with the record of what that must hold.
         levels: that it knows from its next start on.
+        patience_us: after which it founds a cluster with a majority; None as with `--rejoin`.
         date_error_ms: how far its wall clock is ahead.
         clock: its own clock.
         node: the running node; None while the server is down.
@@ -93,6 +97,7 @@ class SimulatedServer:
         self.id = member.id
         self.has_acted = False
         self.levels = LEVELS
+        self.patience_us: int | None = _PATIENCE_US
         self.date_error_ms = 0
         self.founders = members
         self.clock = clock
@@ -235,6 +240,7 @@ class SimulatedServer:
             hello,
             self.node.raft.membership,
             owner=self,
+            founding=self.node.founding,
             store=self._store,
             network=self._network,
             draw_pause=partial(self._rng.randrange, 1, self._settings.call_pause_us),
@@ -242,7 +248,7 @@ class SimulatedServer:
             process=self._process,
             perform=driver.do,
         )
-        self._links.start()
+        driver.do(partial(self._links.start, patience_us=self.patience_us))
 
     def kill(self, *, power: bool) -> None:
         """Ends the process; with `power`, unsynced data may be lost too."""
@@ -355,13 +361,13 @@ class SimulatedServer:
         self.lose_disk()
         return True
 
-    def lose_disk(self) -> None:
-        """Replaces its disk by an empty one, on which it has to join the cluster again."""
+    def lose_disk(self, *, founds_again: bool = False) -> None:
+        """Replaces its disk by an empty one, on which it has to join, or tries to found again."""
         self.kill(power=False)
         self.why_down = "its disk is lost"
-        self.disk.replace()
+        self.founders = self.founders if founds_again else ()
+        self.disk.replace(self.founders)
         self.failure = None
-        self.founders = ()
 
     def break_link(self, peer: NodeId) -> None:
         """Ends the connections with another server."""
@@ -389,6 +395,8 @@ class SimulatedServer:
             return
 
         def receive(node: Node) -> None:
+            if self._links is not None and not self._links.listens_to(sender):
+                return
             if isinstance(message, InstallSnapshot):
                 self.disk.record.offered(sender, message)
             if node.replica.receive(sender, message, self.clock.now):
@@ -467,8 +475,7 @@ class SimulatedServer:
 
     def turn_ended(self) -> None:
         if self._links is not None and self.node is not None:
-            self._links.members_changed(self.node.raft.membership)
-            self._links.level_raised(self.node.level.present)
+            self._links.turn_ended(self.node.raft.membership, self.node.level.present)
 
     def process_failed(self, error: ProcessFailure) -> None:
         if isinstance(error, StoppedError):

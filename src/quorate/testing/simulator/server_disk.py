@@ -71,10 +71,10 @@ class ServerDisk:
         """Returns what a data directory must hold, or must have held when it was lost."""
         return self.record if data_id == self.data_id else self._lost_records.get(data_id)
 
-    def replace(self) -> None:
-        """Replaces the disk by an empty one, on which a server has to join its cluster."""
+    def replace(self, founders: tuple[Member, ...] = ()) -> None:
+        """Replaces the disk by an empty one; without founders, a server has to join on it."""
         self._lost_records[self.data_id] = self.record
-        self._initialize(())
+        self._initialize(founders)
 
     def stall(self, duration_us: int) -> None:
         """Lets no sync end for a while."""

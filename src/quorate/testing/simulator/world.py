@@ -47,6 +47,7 @@ from quorate.testing.simulator.errors import HistoryError, LivenessError
 from quorate.testing.simulator.expiring_client import CROWD, ExpiringClient
 from quorate.testing.simulator.fault_kinds import ignore
 from quorate.testing.simulator.faults import Faults
+from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.history import History
 from quorate.testing.simulator.invariants import Invariants
 from quorate.testing.simulator.lua_clients import MEMORY_IN_KEYS, LuaClients
@@ -608,6 +609,7 @@ class World:
             happened.update({f"scripts: {name}": n for name, n in self._lua.counts.items()})
         for client in self._redis:
             happened.update({f"redis: {name}": n for name, n in client.counts.items()})
+        happened.update(simulate_foundings(self._options.seed, self._options.foundings))
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._servers.values()
         )

@@ -55,6 +55,13 @@ _MAX_SHRUNK = 3
     help="Whether commands pause, on servers of different speeds.  [default: drawn from the seed]",
 )
 @click.option(
+    "--foundings",
+    type=WholeNumber(min=0),
+    default=4,
+    show_default=True,
+    help="How many foundings with lost disks follow each run.",
+)
+@click.option(
     "--tempo",
     type=WholeNumber(min=1),
     help="Faults come this many times less often; all else is slower.  "
@@ -84,6 +91,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     scripts: bool,
     redis_clients: bool,
     slices: bool | None,
+    foundings: int,
     tempo: int | None,
     without: tuple[str, ...],
     page: Path | None,
@@ -106,6 +114,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             scripts=scripts,
             redis_clients=redis_clients,
             slices=slices,
+            foundings=foundings,
             tempo=tempo,
             without=without,
         )

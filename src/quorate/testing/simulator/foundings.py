@@ -1,0 +1,232 @@
+"""One simulated founding: members start late, are cut off, crash, and lose their disks.
+
+Each server keeps the command that founds the cluster, with or without `--rejoin`, so one that loses
+its disk tries to found the cluster again. Any number of disks may be lost. Faults come at drawn
+times, and at the moments when a server agrees to a founding, leads, or gets its first entry.
+`OneHistory` is checked after each event. Then the faults end, and a leader has to commit an entry
+unless the disks that are left forbid that.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from itertools import permutations
+
+from quorate.raft.configuration import Member, NodeId
+from quorate.testing.simulator.clock import Clock
+from quorate.testing.simulator.draws import draw_network_faults, draw_server_settings
+from quorate.testing.simulator.errors import LivenessError
+from quorate.testing.simulator.network import Network, links_between
+from quorate.testing.simulator.one_history import OneHistory
+from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.scheduler import Scheduler, Trace
+from quorate.testing.simulator.server import SimulatedServer
+from quorate.testing.simulator.settings import PERFECT
+
+_SIZES = (2, 3, 3, 3, 3, 4, 5, 5)
+_SEEDS_OF_A_RUN = 1_000_000
+_FAULTS_US = 6_000_000
+_HEALING_US = 30_000_000
+_STEP_US = 250_000
+_PATIENCES_US = (300_000, 1_500_000)
+"""Shorter than in production, so that several time limits pass while faults happen."""
+
+
+def simulate_foundings(seed: int, count: int) -> Counter[str]:
+    """Simulates the foundings of a run; returns how often each event has happened."""
+    worlds = (FoundingWorld(seed * _SEEDS_OF_A_RUN + number) for number in range(count))
+    happened = sum((world.run() for world in worlds), Counter[str]())
+    return Counter({f"foundings: {name}": times for name, times in happened.items()})
+
+
+class FoundingWorld:
+    """The founders of one cluster, and their faults.
+
+    Args:
+        seed: determines everything that happens.
+    """
+
+    def __init__(self, seed: int) -> None:
+        self._rng = rng = random.Random(f"founding {seed}")
+        self._scheduler = scheduler = Scheduler()
+        self._network = Network(
+            scheduler, self._fork(), draw_network_faults(rng), Trace(scheduler), None
+        )
+        settings = draw_server_settings(rng, RunOptions(seed=seed))
+        members = tuple(
+            Member(id=NodeId(number), client_address=f"server:{number}")
+            for number in range(1, rng.choice(_SIZES) + 1)
+        )
+        by_id: dict[NodeId, SimulatedServer] = {}
+        rejoining_share, patience_us = rng.choice((0.0, 0.5, 1.0, 1.0)), rng.choice(_PATIENCES_US)
+        for member in members:
+            server = by_id[member.id] = SimulatedServer(
+                member,
+                members,
+                scheduler=scheduler,
+                network=self._network,
+                clock=Clock(scheduler, start=rng.randrange(10**9), rate_permille=1000),
+                rng=self._fork(),
+                settings=settings,
+                peer=by_id.__getitem__,
+                handshakes=True,
+            )
+            server.patience_us = None if rng.random() < rejoining_share else patience_us
+        self._servers = list(by_id.values())
+        self._history = OneHistory(self._servers)
+        self._losses_left = rng.choice((0, 1, 1, 1, 2, len(members), 2 * len(members)))
+        self._ambush_share = rng.choice((0.0, 0.2, 0.5))
+        self._longest_pause_us = rng.choice((300_000, 1_000_000, 2_000_000))
+        self._longest_outage_us = rng.choice((300_000, 2_000_000, _FAULTS_US))
+        self._stages: dict[NodeId, tuple[object, ...]] = {}
+        self._happened: Counter[str] = Counter()
+
+    def run(self) -> Counter[str]:
+        """Simulates the founding; returns how often each event has happened.
+
+        Raises:
+            AssertionError: a promise was broken; the text says which.
+        """
+        rng, scheduler = self._rng, self._scheduler
+        for server in self._servers:
+            delay_us = rng.choice((0, 0, 0, self._draw_outage()))
+            scheduler.after(delay_us, partial(self._start, server))
+        for _ in range(rng.randrange(3)):
+            rng.choice((self._isolate, self._cut_pair))(rng.choice(self._servers))
+        self._schedule_fault()
+        scheduler.run_until(_FAULTS_US, self._after_event)
+        self._network.heal()
+        self._network.faults = PERFECT
+        for server in self._servers:
+            self._start(server)
+        self._wait_for_leader()
+        self._happened["with --rejoin"] += any(each.patience_us is None for each in self._servers)
+        self._happened["second histories, kept apart"] += self._history.count > 1
+        return self._happened
+
+    def _fork(self) -> random.Random:
+        return random.Random(self._rng.getrandbits(64))
+
+    def _after_event(self) -> None:
+        for server in self._servers:
+            if server.has_acted:
+                server.has_acted = False
+                self._history.check(server)
+                self._ambush(server)
+
+    # ------------------------------------------------------------------ faults
+
+    @property
+    def _has_faults(self) -> bool:
+        return self._scheduler.now < _FAULTS_US
+
+    def _draw_outage(self) -> int:
+        return 1 + self._rng.randrange(self._longest_outage_us)
+
+    def _schedule_fault(self) -> None:
+        def inject() -> None:
+            self._strike(self._rng.choice(self._servers))
+            self._schedule_fault()
+
+        if self._has_faults:
+            self._scheduler.after(self._rng.randrange(self._longest_pause_us), inject)
+
+    def _ambush(self, server: SimulatedServer) -> None:
+        """Strikes, with some probability, when a server has come to the next stage."""
+        if server.node is None:
+            return
+        raft, founding = server.node.raft, server.node.founding
+        stage = (founding.origin.identity, founding.has_data, raft.is_leader, raft.commit_index > 0)
+        if self._stages.setdefault(server.id, stage) != stage:
+            self._stages[server.id] = stage
+            if self._rng.random() < self._ambush_share:
+                victim = self._rng.choice((server, self._rng.choice(self._servers)))
+                self._scheduler.after(self._rng.randrange(2_000), partial(self._strike, victim))
+
+    def _strike(self, server: SimulatedServer) -> None:
+        kinds: list[Callable[[SimulatedServer], None]]
+        kinds = [self._crash, self._pause, self._isolate, self._cut_pair, self._lose_disk]
+        if self._has_faults:
+            self._rng.choice(kinds)(server)
+
+    def _start(self, server: SimulatedServer) -> None:
+        if not server.is_up:
+            server.start()
+
+    def _crash(self, server: SimulatedServer) -> None:
+        server.kill(power=self._rng.random() < 0.5)
+        self._scheduler.after(self._draw_outage(), partial(self._start, server))
+
+    def _pause(self, server: SimulatedServer) -> None:
+        server.pause(self._draw_outage())
+
+    def _isolate(self, server: SimulatedServer) -> None:
+        others = {other.id for other in self._servers if other is not server}
+        self._cut(links_between({server.id}, others))
+        self._happened["members cut off"] += 1
+
+    def _cut_pair(self, server: SimulatedServer) -> None:
+        other = self._rng.choice([each for each in self._servers if each is not server])
+        self._cut([(one, two) for one, two in permutations((server.id, other.id))])
+
+    def _cut(self, links: list[tuple[NodeId, NodeId]]) -> None:
+        def restore() -> None:
+            if self._has_faults:
+                self._network.restore(links)
+
+        self._network.cut(links)
+        self._scheduler.after(self._draw_outage(), restore)
+
+    def _lose_disk(self, server: SimulatedServer) -> None:
+        """Empties a disk; often another server fails too, as in a power failure."""
+        if not self._losses_left:
+            return
+        self._losses_left -= 1
+        is_empty = server.node is not None and not server.node.founding.has_data
+        self._happened["disks lost before the first entry" if is_empty else "disks lost"] += 1
+        self._history.disk_lost(server.id)
+        server.lose_disk(founds_again=True)
+        self._scheduler.after(self._rng.randrange(_STEP_US), partial(self._start, server))
+        if self._rng.random() < 0.5:
+            self._crash(self._rng.choice(self._servers))
+
+    # ------------------------------------------------------------------ after the faults
+
+    def _wait_for_leader(self) -> None:
+        scheduler = self._scheduler
+        # Entries that are on their way change what the disks allow.
+        scheduler.run_until(scheduler.now + 4 * _STEP_US, self._after_event)
+        deadline = scheduler.now + _HEALING_US
+        while not any(self._has_committed(server) for server in self._servers):
+            if not self._can_elect():
+                self._happened["left for an operator"] += 1
+                return
+            if scheduler.now >= deadline:
+                raise LivenessError("no cluster is founded 30 s after the faults ended")
+            scheduler.run_until(scheduler.now + _STEP_US, self._after_event)
+
+    def _has_committed(self, server: SimulatedServer) -> bool:
+        node = server.node
+        return node is not None and node.raft.is_leader and node.raft.has_committed_in_term
+
+    def _can_elect(self) -> bool:
+        """Whether all disks are empty, or a majority has the data or the name of one founding."""
+        nodes = {server: server.node for server in self._servers if server.node is not None}
+        holders = {
+            server: node.founding.origin for server, node in nodes.items() if node.founding.has_data
+        }
+        has_one = len({origin.identity for origin in holders.values()}) == 1
+        for origin in holders.values():
+            able = [
+                server
+                for server in self._servers
+                if (holders[server] == origin if server in holders else has_one)
+                and (
+                    origin.founders.get(server.id) == server.disk.data_id
+                    or (server in holders and not self._history.has_lost_disk(server.id))
+                )
+            ]
+            if len(able) > len(self._servers) // 2:
+                return True
+        return not holders

@@ -1,0 +1,39 @@
+"""Bugs planted in the founding of a cluster."""
+
+import msgspec
+
+from quorate.codec import origin
+from quorate.node.founding import Founding
+from quorate.node.peer_admission import PeerAdmission
+from quorate.raft.core import Raft
+
+
+def empty_node_votes_for_any_member(patches):
+    """The rule of commit 0a299c1: an empty node waits before it stands, but always votes."""
+    receive, refusal = Raft.receive, PeerAdmission._refusal
+
+    def receive_and_vote(self, sender, message, now):
+        is_abstaining, self._is_abstaining = self._is_abstaining, False
+        receive(self, sender, message, now)
+        self._is_abstaining = is_abstaining
+
+    def by_earlier_links_alone(self, mine, theirs, now, acknowledged):
+        unnamed = msgspec.structs.replace(mine.origin, founders={})
+        mine = msgspec.structs.replace(mine, origin=unnamed)
+        return refusal(self, mine, theirs, now, acknowledged)
+
+    patches.setattr(Raft, "receive", receive_and_vote)
+    patches.setattr(Founding, "is_foreign", lambda _self, _hello: False)
+    patches.setattr(PeerAdmission, "_refusal", by_earlier_links_alone)
+
+
+def foundings_share_an_identity(patches):
+    patches.setattr(origin, "identity_from", lambda _facts: "one name")
+
+
+def majority_founds_with_rejoin(patches):
+    def has_always_waited(self, *, has_waited):
+        del has_waited
+        self._has_waited = True
+
+    patches.setattr(Founding, "set_has_waited", has_always_waited)
