@@ -13,6 +13,7 @@ from quorate.archive.moments import Moment, replay_moment
 from quorate.archive.piece_file import PieceContents
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
+from quorate.archive.retention import remove_old
 from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.readables import ReadableBytes
@@ -112,6 +113,17 @@ def test_date_that_occurs_twice_is_refused(snapshots):
         at(log, 4.5, snapshots=snapshots)
     assert "2.0 h ahead of" in at(log, 2.5, snapshots=snapshots)[1]
     assert at(log, 5.5, snapshots=snapshots) == (8, "")
+
+
+def test_wrong_date_neither_empties_the_archive_nor_lets_it_grow_for_ever():
+    log = after_wrong_boot()
+    assert remove_old(archive_of(log, {3, 4, 7}), keep_ms=5 * HOUR_MS) is None
+    log.clock_error_ms = 0
+    log.correct()
+    wait(log, 6)
+    archive = archive_of(log, {3, 4, 7, 9, 14})
+    remove_old(archive, keep_ms=5 * HOUR_MS)
+    assert [each.last for each in archive.snapshots()] == [9, 14]
 
 
 def test_correction_in_a_gap_is_noticed():

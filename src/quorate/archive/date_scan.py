@@ -7,6 +7,7 @@ all corrections are found with few reads.
 
 from bisect import bisect_left
 
+from quorate.archive.archive import Archive
 from quorate.archive.date_search import START, DateSearch, read_head
 from quorate.archive.errors import DamageError
 from quorate.archive.names import ArchivedSnapshot
@@ -17,6 +18,12 @@ from quorate.replica.records import SectionHead
 class _UnreadableError(Exception):
     def __init__(self, snapshot: ArchivedSnapshot) -> None:
         self.snapshot = snapshot
+
+
+def snapshot_head(archive: Archive, snapshot: ArchivedSnapshot) -> SectionHead:
+    """Reads the beginning of a snapshot, or raises `DamageError`."""
+    with archive.open_snapshot(snapshot) as file:
+        return read_head(file, archive.location_of(snapshot))
 
 
 def search_archive(reader: ArchiveReader, date_ms: int) -> DateSearch:
@@ -63,10 +70,9 @@ class _Scan:
 
     def _head(self, number: int) -> SectionHead:
         if number not in self._heads:
-            archive, snapshot = self._reader.archive, self._snapshots[number]
+            snapshot = self._snapshots[number]
             try:
-                with archive.open_snapshot(snapshot) as file:
-                    head = read_head(file, archive.location_of(snapshot))
+                head = snapshot_head(self._reader.archive, snapshot)
             except DamageError as error:
                 raise _UnreadableError(snapshot) from error
             if head.last_applied != snapshot.last:

@@ -1,8 +1,11 @@
 """Removes the beginning of an archive."""
 
+from contextlib import suppress
 from itertools import islice, takewhile
 
 from quorate.archive.archive import Archive
+from quorate.archive.date_scan import snapshot_head
+from quorate.archive.errors import DamageError
 from quorate.archive.names import ArchivedSnapshot
 
 _REMOVED_AT_A_TIME = 1000
@@ -11,19 +14,18 @@ _REMOVED_AT_A_TIME = 1000
 def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
     """Removes the objects that no moment of the last `keep_ms` needs.
 
-    That time counts back from the date of the newest snapshot, which from level 2 on is the
-    cluster's, not one node's. Snapshots go first: then an interruption leaves no gap between two
-    moments that can be restored.
+    That time counts back from the newest snapshot, and has to have passed both by the date and in
+    cluster time: a date that jumps ahead must not empty the archive. Snapshots go first: then an
+    interruption leaves no gap between two moments that can be restored.
 
     Returns:
         The snapshot with which the archive begins now, if anything was removed.
     """
     snapshots = archive.snapshots()
-    old = list(takewhile(lambda each: each.date_ms <= snapshots[-1].date_ms - keep_ms, snapshots))
-    if not old:
+    first = _last_old_snapshot(archive, snapshots, keep_ms)
+    if first is None:
         return None
-    first = old[-1]
-    needless = [snapshot for snapshot in old if snapshot.last < first.last]
+    needless = [snapshot for snapshot in snapshots if snapshot.last < first.last]
     archive.remove(needless)
     removed = len(needless)
     pieces = takewhile(lambda piece: piece.last <= first.last, archive.pieces())
@@ -31,3 +33,17 @@ def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
         archive.remove(some)
         removed += len(some)
     return first if removed else None
+
+
+def _last_old_snapshot(
+    archive: Archive, snapshots: list[ArchivedSnapshot], keep_ms: int
+) -> ArchivedSnapshot | None:
+    old = [each for each in snapshots if each.date_ms <= snapshots[-1].date_ms - keep_ms]
+    if not old:
+        return None
+    latest_ms = snapshot_head(archive, snapshots[-1]).time_ms - keep_ms
+    for snapshot in reversed(old):
+        with suppress(DamageError):  # the archive cannot begin with it
+            if snapshot_head(archive, snapshot).time_ms <= latest_ms:
+                return snapshot
+    return None
