@@ -32,6 +32,7 @@ nav:
       - Containers: containers.md
       - Sizing and tuning: sizing.md
       - The page and health checks: page.md
+      - Failover of Redis clients: failover.md
       - Monitoring: monitoring.md
       - Findings: findings.md
       - Security: security.md

@@ -27,6 +27,7 @@ from quorate.runtime.ask import (
     read_status,
 )
 from quorate.wire.cluster_identity import ClusterIdentity
+from quorate.wire.resp_client import ReceivedReply
 
 _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
@@ -72,6 +73,11 @@ class LeaderClient:
         self._timeout_s = timeout_s
         self._deadline = asyncio.get_running_loop().time() + timeout_s
 
+    @property
+    def given(self) -> tuple[str, ...]:
+        """The servers that the user has named."""
+        return self._given
+
     async def status(self, *, complaint: str = "") -> NodeStatus:
         """Waits until there is a leader, and returns its status.
 
@@ -107,6 +113,15 @@ class LeaderClient:
     async def status_of(self, server: str) -> NodeStatus | None:
         """Returns the status of one server; None if it does not answer soon."""
         return await ask_status(server, timeout_s=self._answer_timeout_s, access=self._access)
+
+    async def ask_node(self, server: str, *words: bytes) -> ReceivedReply:
+        """Sends a command to one server; returns None if it does not answer soon."""
+        try:
+            return await ask(server, *words, timeout_s=self._answer_timeout_s, access=self._access)
+        except AccessRefusedError as error:
+            raise CommandFailure(with_advice(error)) from error
+        except NoAnswerError:
+            return None
 
     async def _statuses(self) -> list[NodeStatus]:
         """Asks the last known leader; if it no longer leads, asks all known servers.

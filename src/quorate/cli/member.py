@@ -14,6 +14,7 @@ from quorate.clerk.addresses import check_advertised_address, clean_address
 from quorate.cli.cluster_options import cluster_options
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.formatting import Row, print_plain_table, print_rich_table
+from quorate.cli.healing.steps import heal_member
 from quorate.cli.leader_client import LeaderClient, member_of
 from quorate.cli.member_steps import add_member, check_new_node, rejoin_member, remove_member
 from quorate.cli.parameters import NodeNumber, Seconds, show_help_without_command
@@ -205,6 +206,22 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
 
 
 @member.command()
+@_node_argument
+@click.option("--force", is_flag=True, help="Heal it although it is not quarantined.")
+@_leader_command
+async def heal(leader: LeaderClient, *, node: int, force: bool) -> str:
+    """Gives a quarantined node the data of the others.
+
+    The member is removed; the node moves its files into a folder of its data directory, begins
+    again without data, and is added. It needs no restart. If this is interrupted, run it again.
+    """
+    with _shown_progress(node) as watch:
+        return await heal_member(
+            leader, node, force=force, tell=functools.partial(click.echo, err=True), watch=watch
+        )
+
+
+@member.command()
 @click.argument("node", type=NodeNumber(), metavar="[ID]", required=False)
 @_leader_command
 async def transfer(leader: LeaderClient, *, node: int | None) -> str:
@@ -214,6 +231,8 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
     """
     before = (await leader.status()).id
     await _wait_for_restarts(leader, lambda status: _can_transfer(status, node))
+    if node is not None:
+        await _check_may_lead(leader, node)
 
     def is_done(status: NodeStatus) -> bool:
         return status.id == node if node is not None else status.id != before
@@ -299,6 +318,19 @@ async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatu
     while now() < deadline and not is_ready(await leader.status()):
         await leader.pause(
             "the other nodes do not answer the leader: run `quorate explain` to find out why"
+        )
+
+
+async def _check_may_lead(leader: LeaderClient, node: int) -> None:
+    """Refuses a quarantined node: each attempt would hold up writes for an election timeout."""
+    known = member_of(await leader.status(), node)
+    if known is None or not known.client_address:
+        return
+    status = await leader.status_of(known.client_address)
+    if status is not None and status.quarantine is not None:
+        raise CommandFailure(
+            f"node {node} is quarantined, so it cannot lead: run `quorate member heal {node}`",
+            ExitStatus.NOT_EXECUTED,
         )
 
 

@@ -21,6 +21,7 @@ from quorate.runtime.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.errors import NoDataError, StorageError
 from quorate.storage.identity import load_identity
+from quorate.storage.quarantine import warning_of_quarantine
 
 _WARNING = """\
 With --force-new-cluster, this node becomes the only member of a new cluster, with all the data in
@@ -104,6 +105,8 @@ def recover(
         )
     try:
         with DirectoryDisk(data_dir) as disk:
+            if text := warning_of_quarantine(disk):
+                click.echo(f"quorate: warning: {text}", err=True)
             member = None
             if cluster_id is not None and client is not None and peer is not None:
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))

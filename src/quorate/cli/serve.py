@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from quorate.cli.config_file import use_config_file
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.failed_command import advice_of_node
+from quorate.cli.healing.restart import run_healable
 from quorate.cli.log_format import (
     IS_RUNNING,
     LOG_FORMAT_VARIABLE,
@@ -379,7 +380,7 @@ def serve(
         stopper.start()
     run = run_rejoining if rejoin else run_server
     try:
-        run(config, ctx.ensure_object(ServerEnvironment))
+        run_healable(run, config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,
         CertificateError,

@@ -31,6 +31,7 @@ from quorate.storage.backup_reader import read_backup
 from quorate.storage.disk import Readable
 from quorate.storage.errors import DirectoryInUseError, StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.quarantine import warning_of_quarantine
 
 
 class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
@@ -78,6 +79,8 @@ def open_source(source: str) -> Iterator[Source]:
                 yield BackupSource(source, *contents)
         elif (Path(source) / IDENTITY_NAME).is_file():
             with _lock(source) as disk:
+                if text := warning_of_quarantine(disk):
+                    click.echo(f"quorate: warning: {text}", err=True)
                 yield NodeData(disk)
         else:
             yield _open_archive(source)

@@ -19,7 +19,7 @@ from quorate.node.commands import COMMANDS, Parser, find_command
 from quorate.node.connection import Connection, Slot
 from quorate.node.connection_state import ConnectionState
 from quorate.node.debug import debug_subcommand, describe_state, parse_sleep_us
-from quorate.node.guard import Guard
+from quorate.node.guard import Guard, needs_cluster
 from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
 from quorate.node.local_calls import LocalCalls
@@ -206,8 +206,11 @@ class Dispatcher:
         self, connection: Connection, command: Command, words: list[bytes], now: int
     ) -> bool:
         """Handles or holds a request that does not go to the parser; returns whether it has."""
-        if self.shedding.gets_loading(connection, command) and not self._logins.is_stranger(
-            connection.state
+        shedding = self.shedding
+        if (
+            shedding.uses_loading
+            and shedding.gets_loading(connection, command, needs_cluster=needs_cluster(command))
+            and not self._logins.is_stranger(connection.state)
         ):
             connection.unread.clear()
             connection.final_reply = LOADING

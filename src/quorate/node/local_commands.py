@@ -176,16 +176,18 @@ class LocalCommands:
                     raise CommandError("wrong number of arguments for 'quorate.level' command")
                 is_raised = self._level.raise_to_latest(now, leader_address=leader_address)
                 return OK if is_raised else SimpleString("The cluster has the latest level")
-            case "quorate.member" if arguments[1].upper() == b"HEAL":
-                is_quarantined = self._overview.quarantine is not None
-                self._overview.healing.order(arguments[2:], is_quarantined=is_quarantined)
-                return OK
             case "quorate.member":
-                order = self._overview.stamps.checked(arguments)
-                self._members.execute(order, now, leader_address=leader_address)
+                self._change_members(arguments, now)
                 return OK
             case _:
                 raise AssertionError(f"{name} has no implementation")
+
+    def _change_members(self, arguments: Arguments, now: int) -> None:
+        if arguments[1].upper() == b"HEAL":  # for this node; all others are for the leader
+            self._overview.healing.order(arguments[2:])
+        else:
+            order = self._overview.stamps.checked(arguments)
+            self._members.execute(order, now, leader_address=self._overview.leader_address)
 
     def _look(self, connections: int) -> NodeView:
         """Describes the node, once per turn, since that takes as long as five other commands."""

@@ -14,7 +14,7 @@ from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
 from quorate.node.orders import OrderStamps
-from quorate.node.refusals import Refusals, RefusalStatus
+from quorate.node.refusals import Refusals
 from quorate.node.serving.healing import Healing
 from quorate.node.status import (
     LINK_NOT_MADE,
@@ -95,7 +95,6 @@ class Overview:
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.refusals = Refusals()
         self.disk = DiskMeter()
-        self.list_refusals: Callable[[], tuple[RefusalStatus, ...]] = tuple
         self.obstacle = ""
         self.list_file_problems: Callable[[], tuple[FileProblem, ...]] = tuple
         self.former_archive = ""

@@ -16,7 +16,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.meter import Meter
 from quorate.node.metrics import Sources, describe_metrics
 from quorate.node.overview import NodeView, Overview
-from quorate.node.serving.sentinel import role, sentinel
+from quorate.node.sentinel import role, sentinel
 from quorate.node.status import NodeStatus, Statistics
 from quorate.replica.replica import Replica
 

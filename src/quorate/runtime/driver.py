@@ -102,10 +102,11 @@ class Driver:
             loop reports it.
         save_users: stores the users for the next start.
         save_quarantine: marks the data directory.
+        on_healing: called when an operator has ordered the node to begin again without data.
         tls: for commands that are passed on to other members.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keywords
         self,
         node: Node,
         loop: asyncio.AbstractEventLoop,
@@ -117,6 +118,7 @@ class Driver:
         on_failure: Callable[[Exception], None] | None = None,
         save_users: Callable[[Users], None] | None = None,
         save_quarantine: Callable[[Quarantine], None] | None = None,
+        on_healing: Callable[[], None] | None = None,
         tls: NodeTls | None = None,
     ) -> None:
         self._node = node
@@ -130,6 +132,8 @@ class Driver:
         self._on_failure = on_failure
         self._save_users = save_users
         self._save_quarantine = save_quarantine
+        self._on_healing = on_healing
+        self._healing = node.overview.healing
         self._tls = tls
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
@@ -390,6 +394,8 @@ class Driver:
             self._peers.level_raised(self._level)
         self._leadership.note()
         clients.end_turn()
+        if self._healing.is_ordered and self._on_healing is not None:
+            self._on_healing()
         self._set_timer()
         if self._awaited is not None and self._awaited[0]():
             future, self._awaited = self._awaited[1], None

@@ -140,6 +140,19 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         return DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
 
 
+class HealingOrderedError(Exception):
+    """The server has ended, to begin again without data (`cli.healing`).
+
+    Attributes:
+        servers: the client addresses of the other members.
+    """
+
+    def __init__(self, node: Node) -> None:
+        super().__init__()
+        others = (each for each in node.raft.configuration.members if each.id != node.raft.me)
+        self.servers = tuple(each.client_address for each in others if each.client_address)
+
+
 class _Stop:
     """Whether the server has to stop, and because of which failure."""
 
@@ -178,6 +191,7 @@ def run_server(config: ServerConfig, surroundings: ServerEnvironment) -> None:
     Raises:
         CannotListenError: it cannot listen on its addresses. Nothing was written.
         CertificateError: its files for TLS cannot be used. Nothing was written.
+        HealingOrderedError: see there.
         LuaDiffersError: scripts would give other results here. Nothing was written.
         StartError: its configuration or environment is wrong. Nothing was written.
         StorageError: the data directory cannot be used, or failed while the server ran. Everything
@@ -199,6 +213,9 @@ async def _serve(config: ServerConfig, surroundings: ServerEnvironment) -> None:
             await _open_and_run(config, surroundings, tls, site, stop)
     except ClusterExistsError:
         if not (config.rejoins and stop.is_signalled):  # or the caller would start the server again
+            raise
+    except HealingOrderedError:
+        if not stop.is_signalled:
             raise
 
 
@@ -313,6 +330,7 @@ async def _run(
         backups=BackupWorker(store, loop),
         save_users=store.remember_users,
         save_quarantine=store.mark_quarantined,
+        on_healing=lambda: stop.fail(HealingOrderedError(node)),
         tls=tls,
     )
     archiving = ArchiveService(config.archive, node, store)

@@ -27,6 +27,7 @@ from quorate.raft.ready import DurableState
 from quorate.storage.disk import Disk
 from quorate.storage.errors import RecoveryError
 from quorate.storage.identity import Foundation, Identity, load_identity, save_identity
+from quorate.storage.quarantine import remove_quarantine
 from quorate.storage.restart import examine_log, last_index, open_log
 
 
@@ -120,6 +121,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member) -> Identity
         _check_repeated(disk, identity, _check_unfinished(disk, identity), member)
     log, _ = open_log(disk, identity)
     log.close()
+    remove_quarantine(disk)  # the new cluster has no other data to differ from
     return identity
 
 

@@ -29,6 +29,24 @@ def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
     replace_file(disk, FILE_NAME, msgspec.json.encode(quarantine))
 
 
+def remove_quarantine(disk: Disk) -> None:
+    """Removes the mark, if there is one, durably."""
+    if FILE_NAME in disk.names():
+        disk.remove(FILE_NAME)
+        disk.sync_directory()
+
+
+def warning_of_quarantine(disk: Disk) -> str:
+    """Returns what a reader of the directory has to know; empty if it has no mark."""
+    quarantine = load_quarantine(disk)
+    if quarantine is None:
+        return ""
+    return (
+        f"the data in {disk.location('')} may be wrong: the node was quarantined, because "
+        f"{quarantine.cause}. Take another node's data, unless you know that this node was right"
+    )
+
+
 def load_quarantine(disk: Disk) -> Quarantine | None:
     """Returns the mark of the directory; None if it has none."""
     if FILE_NAME not in disk.names():

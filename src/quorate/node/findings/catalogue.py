@@ -7,11 +7,12 @@ from quorate.node.findings.disk import DISK
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.replicas import REPLICAS
+from quorate.node.findings.serving import SERVING
 from quorate.node.status import FindingStatus, NodeStatus
 
 FINDINGS = tuple(
     finding
-    for family in (CLUSTER, REPLICAS, DATE, DISK, LIMITS, ARCHIVE, FILES)
+    for family in (CLUSTER, SERVING, REPLICAS, DATE, DISK, LIMITS, ARCHIVE, FILES)
     for finding in family.findings
 )
 

@@ -1,7 +1,9 @@
-"""`QUORATE.MEMBER HEAL data-id`: the order to a quarantined node to begin again without data."""
+"""`QUORATE.MEMBER HEAL data-id`: the order to a removed node to begin again without data."""
 
 from quorate.kv.errors import CommandError
 from quorate.node.requests import printable
+
+NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"
 
 
 class Healing:
@@ -20,17 +22,12 @@ class Healing:
         self.is_ordered = False
         self._data_id = data_id
 
-    def order(self, arguments: list[bytes], *, is_quarantined: bool) -> None:
+    def order(self, arguments: list[bytes]) -> None:
         """Takes in the order with the arguments after `HEAL`, or raises `CommandError`."""
         if len(arguments) != 1:
             raise CommandError("syntax: QUORATE.MEMBER HEAL data-id")
         if arguments[0] != self._data_id.encode():
             raise CommandError(f"this node does not have the data '{printable(arguments[0])}'")
-        if not is_quarantined:
-            raise CommandError("this node is not quarantined")
         if not self.was_removed:  # until then the cluster may need its log and its vote
-            raise CommandError(
-                "not now: this node has not learned that it was removed from the cluster",
-                code="TRYAGAIN",
-            )
+            raise CommandError(NOT_REMOVED, code="TRYAGAIN")
         self.is_ordered = True

@@ -9,7 +9,6 @@ from typing import Final
 
 from quorate.kv.definition import Command
 from quorate.node.connection import Connection
-from quorate.node.guard import needs_cluster
 from quorate.wire.resp_reply import encode_error
 
 LOADING: Final = encode_error("LOADING", "this node cannot serve now: the command was not executed")
@@ -26,7 +25,7 @@ class Shedding:
 
     Attributes:
         leaving: the connections that have yet to be closed, by id; read-only.
-        uses_loading: whether they get it now; read-only.
+        uses_loading: whether they get it now, so that `gets_loading` has to be asked; read-only.
     """
 
     def __init__(self, connections: dict[int, Connection], *, may_use_loading: bool) -> None:
@@ -60,17 +59,17 @@ class Shedding:
             self._keep_errors.discard(connection.id)
         return [connection for connection in idle if connection.command not in _WATCHING]
 
-    def gets_loading(self, connection: Connection, command: Command) -> bool:
+    def gets_loading(
+        self, connection: Connection, command: Command, *, needs_cluster: bool
+    ) -> bool:
         """Whether a command is answered `LOADING`, after which its connection ends.
 
         Quorate's own clients begin with one of its own commands. They move on by themselves, and
         would pass an error that they do not know to the program.
         """
-        if not self.uses_loading:
-            return False
         if command.group == "quorate":
             self._keep_errors.add(connection.id)
-        return connection.id not in self._keep_errors and needs_cluster(command)
+        return needs_cluster and connection.id not in self._keep_errors
 
 
 def _is_sending(connection: Connection) -> bool:

@@ -9,6 +9,7 @@ the leader may be of a release that knows no archive.
 import asyncio
 import contextlib
 import logging
+import sys
 
 from quorate.archive.archive import Archive
 from quorate.node.node import Node
@@ -48,6 +49,7 @@ class Archiver:
     def __init__(
         self, settings: ArchiveSettings, node: Node, store: Store, keeper: MemoryKeeper
     ) -> None:
+        self._node = node
         self._raft = node.raft
         self._data_id = store.identity.data_id
         archive = Archive(settings.store, store.identity.cluster_id)
@@ -99,7 +101,7 @@ class Archiver:
         )
 
     async def _run(self) -> None:
-        while True:
+        while not self._is_quarantined:
             if not self._is_member or not (self._log.has_listed or self._knows_writers):
                 if self._raft.leader is None:  # then the store is not to blame for a lag
                     self._complete_at_s = _now_s()
@@ -108,6 +110,8 @@ class Archiver:
                 await self._wait_for_entries()
             else:
                 await asyncio.sleep(self._patience_s)
+        self._log.is_writer = False
+        self._node.replica.hold_log(after=sys.maxsize)
 
     async def _wait_for_entries(self) -> None:
         until_s = _now_s() + WRITE_S
@@ -151,6 +155,8 @@ class Archiver:
         self._listed_at_s = _now_s()
 
     async def _write(self) -> None:
+        if self._is_quarantined:  # since the round began
+            return
         # A term may have begun during the wait and the listing.
         self._log.clock.measure(monotonic_us(), wall_clock_ms())
         await self._log.add_label()
@@ -160,7 +166,13 @@ class Archiver:
 
     @property
     def _is_behind(self) -> bool:
-        return self._log.view.restorable_index < self._raft.commit_index
+        is_behind = self._log.view.restorable_index < self._raft.commit_index
+        return is_behind and not self._is_quarantined
+
+    @property
+    def _is_quarantined(self) -> bool:
+        """Whether the archive is left to the other nodes, because this one's state may be wrong."""
+        return self._node.overview.quarantine is not None
 
     @property
     def _is_member(self) -> bool:

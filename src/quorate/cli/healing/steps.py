@@ -1,0 +1,175 @@
+"""What the command does as a client. The steps print nothing, and raise `CommandFailure`."""
+
+from collections.abc import Callable
+
+from quorate.cli.errors import CommandFailure, ExitStatus
+from quorate.cli.leader_client import LeaderClient, member_of
+from quorate.cli.member_steps import Watch, add_member, check_new_node, remove_member
+from quorate.kv.replies import ErrorReply
+from quorate.node.serving.healing import NOT_REMOVED
+from quorate.node.status import MemberStatus, NodeStatus
+from quorate.wire.resp_limits import MIB
+
+
+async def heal_member(
+    leader: LeaderClient,
+    node: int,
+    *,
+    force: bool,
+    tell: Callable[[str], None],
+    watch: Watch,
+) -> str:
+    """Heals a node; returns a line that says what it is now.
+
+    Args:
+        leader: the cluster's leader.
+        node: its number. If it is no member, it is looked for among the given servers.
+        force: whether to heal it although it is not quarantined.
+        tell: gets a line for the operator.
+        watch: see `Watch`.
+    """
+    cluster = await leader.status()
+    server, found = await _find(leader, node, cluster)
+    member = member_of(cluster, node)
+    if member is not None and member.data_id not in {"", found.data_id}:
+        raise _refusal(
+            f"the node at {server} does not have the data of member {node}: if it has lost its "
+            f"data, run `quorate member rejoin {server}`"
+        )
+    is_learner = member is not None and not member.votes and not member.is_promoting
+    if _has_old_data(found, member):
+        _check_is_needed(found, force=force)
+        _check_room(found, cluster)
+        await _check_obeys(leader, server, found)
+        if member is not None:
+            await _wait_for_others(leader, node)
+            again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
+            tell(f"if this is interrupted, repeat it with --servers {again}")
+            await remove_member(leader, member, force=False)
+        await _order_new_start(leader, server, found)
+    new = await check_new_node(server, leader, lambda complaint: tell(f"waiting: {complaint}"))
+    await add_member(leader, new, learner=is_learner, watch=watch)
+    await _wait_until_serving(leader, server, node)
+    return (
+        f"node {node} is a {'learner' if is_learner else 'voter'} again, with the data of the "
+        "others. Its old files are in a folder old-N of its data directory"
+    )
+
+
+def _refusal(reason: str) -> CommandFailure:
+    return CommandFailure(reason, ExitStatus.NOT_EXECUTED)
+
+
+async def _find(leader: LeaderClient, node: int, cluster: NodeStatus) -> tuple[str, NodeStatus]:
+    """Returns where the node answers, and its status."""
+    member, servers = member_of(cluster, node), leader.given
+    for server in dict.fromkeys((member.client_address, *servers) if member else servers):
+        status = await leader.status_of(server) if server else None
+        if status is not None and (status.cluster_id, status.id) == (cluster.cluster_id, node):
+            return server, status
+    if member is None:
+        raise _refusal(
+            f"there is no member {node}: see `quorate member list`. If an earlier attempt has "
+            "removed it, add its client address to --servers"
+        )
+    raise _refusal(
+        f"node {node} does not answer at {member.client_address}: start it, or run this command on "
+        "a machine that reaches it"
+    )
+
+
+def _has_old_data(found: NodeStatus, member: MemberStatus | None) -> bool:
+    """Whether no earlier attempt has had the node begin again."""
+    if found.quarantine is not None:
+        return True
+    return found.last_index > 0 if member is None else not member.is_promoting
+
+
+# --------------------------------------------------------------------- before anything changes
+
+
+def _check_is_needed(found: NodeStatus, *, force: bool) -> None:
+    is_disputed = found.comparison is not None and found.comparison.undecided is not None
+    if found.quarantine is None and not is_disputed and not force:
+        raise _refusal(
+            f"node {found.id} is not quarantined: see `quorate explain`. If you know that its data "
+            "is wrong and that the leader's is right, use --force"
+        )
+
+
+def _check_room(found: NodeStatus, cluster: NodeStatus) -> None:
+    free, needed = found.disk.free_bytes, cluster.snapshot_bytes + cluster.raft_state_bytes
+    if free is not None and free < needed:
+        raise _refusal(
+            f"node {found.id} keeps its old files, and needs {needed // MIB + 1} MiB for the new "
+            f"ones, but its disk has {free // MIB} MiB left: free some space"
+        )
+
+
+async def _check_obeys(leader: LeaderClient, server: str, found: NodeStatus) -> None:
+    """Sends the order early. A member answers that it was not removed yet."""
+    reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
+    if reply is None:
+        raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
+    if isinstance(reply, ErrorReply) and reply.text != NOT_REMOVED:
+        raise _refusal(
+            f"node {found.id} cannot be healed with this command ({reply.code} {reply.text}): "
+            "stop it, start it with --join on an empty directory, and run `quorate member rejoin`"
+        )
+
+
+async def _wait_for_others(leader: LeaderClient, node: int) -> None:
+    """Waits until the cluster can do without the node, and has a leader that it can trust."""
+    while complaint := _why_needed(await leader.status(), node):
+        await leader.pause(f"nothing was changed, because {complaint}", ExitStatus.NOT_EXECUTED)
+
+
+def _why_needed(cluster: NodeStatus, node: int) -> str:
+    others = [member for member in cluster.members if member.votes and member.id != node]
+    if not others:
+        return f"node {node} is the only voter, so there is no other data: restore a backup"
+    silent = [str(each.id) for each in others if each.id != cluster.id and not each.is_in_touch]
+    if 2 * len(silent) >= len(others):
+        return (
+            f"the cluster cannot do without node {node} while voter {', '.join(silent)} does not "
+            "answer: bring that back first"
+        )
+    if cluster.quarantine is not None:
+        return f"node {cluster.id} leads although it is quarantined: start the other voters"
+    return ""
+
+
+# --------------------------------------------------------------------- the node
+
+
+async def _order_new_start(leader: LeaderClient, server: str, old: NodeStatus) -> None:
+    """Repeats the order until the node answers with other data."""
+    while True:
+        status = await leader.status_of(server)
+        if status is not None and status.data_id != old.data_id:
+            return
+        if status is not None:
+            await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", old.data_id.encode())
+        await leader.pause(
+            f"node {old.id} was removed, but has not begun again: see its log, and repeat this "
+            f"command with {server} among the --servers",
+            ExitStatus.OUTCOME_UNKNOWN,
+        )
+
+
+async def _wait_until_serving(leader: LeaderClient, server: str, node: int) -> None:
+    """Waits until the node has applied what it has got: a voter has only stored it."""
+    goal = (await leader.status()).commit_index
+    while True:
+        status = await leader.status_of(server)
+        if status is not None and status.quarantine is not None:
+            raise CommandFailure(
+                f"node {node} is quarantined again, because {status.quarantine.cause}: the cause "
+                "is still there. Compare its machine and its installation with the others"
+            )
+        if status is not None and status.last_applied >= goal and not status.obstacle:
+            return
+        await leader.pause(
+            f"node {node} is a member again, but is still loading the data: see `quorate status`",
+            ExitStatus.OUTCOME_UNKNOWN,
+        )
