@@ -360,6 +360,8 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
 def test_explanation(statuses, serves, texts):
     lines, does_serve = explanation(statuses)
     assert does_serve is serves
+    if lines[0].startswith(("there is no leader", "no leader is known")):
+        lines.remove(next(line for line in lines if line.endswith("[no-leader]")))
     assert len(lines) == len(texts), lines
     for line, text in zip(lines, texts, strict=True):
         assert line.startswith(text)
@@ -370,8 +372,9 @@ def test_only_a_learner_answers():
     links = tuple(LinkStatus(to, is_up=True, is_refused=False, trouble="") for to in (1, 2, 3))
     lines, serves = explanation([status(4, members=members, links=links)])
     assert serves is False
-    known, answers = lines
-    assert known == "no leader is known to node 4 [no-leader]"
+    known, answers, finding = lines
+    assert finding.startswith("critical: node 4: no leader is heard")
+    assert known == "no leader is known to node 4"
     assert answers.startswith("0 of the 3 voters answer, and 3 more run: they may be electing")
 
 

@@ -84,7 +84,7 @@ def test_snapshots_that_fail_or_are_lost(tmp_path):
             snapshot.write_bytes(bytes(snapshot.stat().st_size))
         sick.start()
         machines.wait_until_up(sick)
-        assert observe(sick).sees("snapshot-lost").startswith("there is no leader [no-leader]")
+        assert observe(sick).sees("snapshot-lost").startswith("there is no leader\n")
         leader.start()
         other.start()
         observe(sick).sees_end("snapshot-lost")

@@ -65,10 +65,8 @@ def explanation(
         serves = may_serve and not _has_stalled(leader)
     else:
         lines = _describe_outage(newest, members, non_members, leader, troubles)
-        others = [each.line for each in found if each.finding.name != "no-leader"]
-        if leader is None:
-            lines[0] += " [no-leader]"
-        return [*lines, *others, *_unreachable_from_here(newest, troubles, answering)], False
+        lines += [each.line for each in found]
+        return [*lines, *_unreachable_from_here(newest, troubles, answering)], False
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
     if len(lines) == 1 and follower is None:

@@ -1,10 +1,12 @@
 """How much space the file system of a directory has left."""
 
-import asyncio
 import shutil
-from functools import partial
+import threading
+import time
+import weakref
+from collections.abc import Callable
 
-from quorate.runtime.background import in_background
+PERIOD_S = 1.0
 
 
 def free_bytes(directory: str) -> int | None:
@@ -18,20 +20,22 @@ def free_bytes(directory: str) -> int | None:
 class FreeSpace:
     """Measures in a thread, because a network file system that hangs would stop the node."""
 
-    PERIOD_S = 1.0
-
     def __init__(self, directory: str) -> None:
-        self._measure = partial(free_bytes, directory)
-        self._bytes = self._measure()
-        self._due_at: float | None = 0.0  # None during a measurement
+        self._directory = directory
+        self._bytes = free_bytes(directory)
+        measure = weakref.WeakMethod(self._measure)  # the thread ends when this object is gone
+        threading.Thread(target=_repeat, args=(measure,), name="free-space", daemon=True).start()
 
     def read(self) -> int | None:
-        """Returns the last measurement, and begins the next one if that is due."""
-        now = asyncio.get_running_loop().time()
-        if self._due_at is not None and self._due_at <= now:
-            self._due_at = None
-            in_background(self._measure).add_done_callback(partial(self._store, now))
+        """Returns the last measurement."""
         return self._bytes
 
-    def _store(self, began_at: float, measurement: "asyncio.Future[int | None]") -> None:
-        self._bytes, self._due_at = measurement.result(), began_at + self.PERIOD_S
+    def _measure(self) -> None:
+        self._bytes = free_bytes(self._directory)
+
+
+def _repeat(reference: "weakref.WeakMethod[Callable[[], None]]") -> None:
+    while (work := reference()) is not None:
+        work()
+        del work
+        time.sleep(PERIOD_S)

@@ -31,6 +31,7 @@ from quorate.replica.state_machine import StateMachine
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.disk import DirectoryDisk
 from quorate.runtime.driver import Driver
+from quorate.runtime.finding_log import warn_without_leader
 from quorate.runtime.founding import attend_founding
 from quorate.runtime.listening import listen
 from quorate.runtime.log_writer import LogWriter
@@ -257,6 +258,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         attending = asyncio.create_task(founding)
         attending.add_done_callback(report_failure)
         self._stack.callback(attending.cancel)
+        self._stack.callback(loop.create_task(warn_without_leader(node.raft)).cancel)
 
     def _open_store(self, disk: DirectoryDisk) -> Store:
         if not has_identity(disk):

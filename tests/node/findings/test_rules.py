@@ -1,0 +1,93 @@
+"""Where the findings about members, level and disk begin."""
+
+import pytest
+from msgspec.structs import replace
+from tests.node.cluster import SECOND
+from tests.node.findings.test_tracker import leader_status, names
+
+from quorate.node.disk_meter import WINDOW_US, DiskMeter
+from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.tracker import FindingTracker
+
+MIB = 2**20
+
+
+def lasting(status, seconds=60):
+    tracker = FindingTracker()
+    tracker.update(status, 0)
+    return names(tracker.update(status, seconds * SECOND))
+
+
+def with_followers(status, *changes):
+    """Changes the first followers, one for each dict."""
+    own = [member for member in status.members if member.id == status.id]
+    others = [member for member in status.members if member.id != status.id]
+    changed = [replace(member, **each) for member, each in zip(others, changes, strict=False)]
+    return replace(status, members=(*own, *changed, *others[len(changed) :]))
+
+
+DOWN, LEARNER = {"is_in_touch": False}, {"votes": False}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "changes", "action"),
+    [
+        (1, [], None),
+        (2, [], "add a third"),
+        (3, [], None),
+        (3, [LEARNER], "quorate member promote"),
+        (3, [LEARNER | {"is_promoting": True}], None),
+        (3, [DOWN], "stop no other node"),
+        (4, [LEARNER | DOWN], None),
+        (4, [DOWN], "stop no other node"),
+        (5, [DOWN], None),
+        (5, [DOWN, DOWN], "stop no other node"),
+    ],
+)
+def test_spare_voters(nodes, changes, action):
+    status = with_followers(leader_status(nodes), *changes)
+    actions = [each.action for each in findings_of(status) if each.name == "no-spare-voter"]
+    assert [action in each for each in actions] == ([] if action is None else [True])
+
+
+def test_a_snapshot_transfer_is_a_finding_only_if_it_does_not_end():
+    status = with_followers(leader_status(3), {"match_index": 0, "is_far_behind": True})
+    assert lasting(status) == []
+    assert lasting(status, 600) == ["follower-lagging"]
+
+
+def test_a_large_entry_on_a_slow_line_stalls_nothing():
+    status = leader_status(3)
+    status = replace(status, last_index=status.last_index + 1)
+    assert lasting(status) == ["writes-stalled"]
+    assert lasting(replace(status, is_moving_large_message=True)) == []
+
+
+@pytest.mark.parametrize(
+    ("offered", "found"), [(7, ["level-not-raised"]), (6, []), (None, [])], ids=str
+)
+def test_the_level_is_no_finding_during_an_upgrade(offered, found):
+    status = replace(leader_status(3), level=6)
+    assert lasting(with_followers(status, {"latest_level": offered})) == found
+
+
+@pytest.mark.parametrize(
+    ("durations_ms", "size", "is_slow"),
+    [
+        pytest.param([1] * 1000 + [200] * 20, 100, True, id="has become slow"),
+        pytest.param([2000, *[1] * 1000] * 10, 100, True, id="stalls again and again"),
+        pytest.param([200] * 20 + [1] * 100, 100, False, id="has recovered"),
+        pytest.param([4000], 100, False, id="one stall"),
+        pytest.param([150] * 5, 100, False, id="a few writes at a busy start"),
+        pytest.param([600] * 50, 64 * MIB, False, id="large values"),
+    ],
+)
+def test_slow_disks(durations_ms, size, is_slow):
+    meter, now = DiskMeter(), 0
+    for duration_ms in durations_ms:
+        meter.begin_write(size, now)
+        now += duration_ms * 1000
+        meter.end_write(now)
+    status = leader_status()
+    assert lasting(replace(status, disk=meter.describe(None, now))) == ["slow-disk"] * is_slow
+    assert lasting(replace(status, disk=meter.describe(None, now + WINDOW_US))) == []
