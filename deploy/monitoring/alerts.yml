@@ -294,7 +294,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node cannot read or write the archive, or another cluster has written it."
+          summary: "{{ $labels.instance }}: the node cannot list, write or remove objects, or the archive is another cluster's."
           action: "Correct the store or its credentials before the log outgrows `--archive-hold`."
 
       - alert: QuorateArchiveBehind
@@ -312,14 +312,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: snapshots do not reach the archive, so it only grows, and a restore takes ever longer."
           action: "Let the store accept large objects in `snapshots/`."
-
-      - alert: QuorateArchiveKeepsOldObjects
-        expr: quorate_finding{name="archive-keeps-old-objects"} == 1
-        for: 1h
-        labels: {severity: notice}
-        annotations:
-          summary: "{{ $labels.instance }}: the node cannot remove what `--archive-keep-days` no longer needs."
-          action: "Allow it to remove objects; it tries again after the next snapshot."
 
       - alert: QuorateArchiveBegunAnew
         expr: quorate_finding{name="archive-begun-anew"} == 1
@@ -344,3 +336,59 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the node has archived before, or was restored from an archive, and has no `--archive`."
           action: "Restart it with `--archive`. If it needs none, run `quorate acknowledge archive-stopped`."
+
+      - alert: QuorateDataFilesMissing
+        expr: quorate_finding{name="data-files-missing"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: files of the running node were removed from its data directory, or replaced."
+          action: "Do not restart it. Move the files back, or save the data with `quorate export`, and then let the node rejoin with an empty directory (`quorate member rejoin`)."
+
+      - alert: QuorateOptionsUnusable
+        expr: quorate_finding{name="options-unusable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node would not start with its configuration file or password file as they are now."
+          action: "Correct the file before the node restarts."
+
+      - alert: QuorateTlsFilesUnusable
+        expr: quorate_finding{name="tls-files-unusable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node goes on with its former files for TLS, and would not start with the new ones."
+          action: "Correct the files before the node restarts; it reads them by itself."
+
+      - alert: QuoratePeerDistrusted
+        expr: quorate_finding{name="peer-distrusted"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: two nodes do not trust each other's certificates, so a new link between them would fail."
+          action: "Give both nodes the authorities of both certificates, and current lists of revocations."
+
+      - alert: QuorateAdminPasswordOutdated
+        expr: quorate_finding{name="admin-password-outdated"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's admin password is not the cluster's, so it could not rejoin or join."
+          action: "Write the present password into `--admin-password-file`, or restart the node with it in `QUORATE_ADMIN_PASSWORD`."
+
+      - alert: QuorateCertificateExpiring
+        expr: quorate_finding{name="certificate-expiring"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate or list of revocations that is in use ends soon, and was not renewed."
+          action: "Replace it."
+
+      - alert: QuorateCertificateExpired
+        expr: quorate_finding{name="certificate-expired"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate or list of revocations that the node needs has ended, so TLS fails."
+          action: "Replace it."
