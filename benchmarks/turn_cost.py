@@ -186,8 +186,8 @@ class Cluster:
     """Three servers, of which the first is the leader, and its clients."""
 
     def __init__(self, connections: int) -> None:
-        self._servers = {node: Server(node) for node in NODES}
-        self.leader, self.follower = self._servers[NODES[0]], self._servers[NODES[1]]
+        self.servers = {node: Server(node) for node in NODES}
+        self.leader, self.follower = self.servers[NODES[0]], self.servers[NODES[1]]
         while not self.leader.node.raft.is_leader:
             time.sleep(0.01)
             self.leader.run(self.leader.loop.fire)
@@ -223,12 +223,12 @@ class Cluster:
 
     def _exchange(self) -> None:
         """Delivers messages until no server has any more."""
-        while any(server.peers.sent or server.loop.is_due for server in self._servers.values()):
-            for node, server in self._servers.items():
+        while any(server.peers.sent or server.loop.is_due for server in self.servers.values()):
+            for node, server in self.servers.items():
                 server.run(lambda: None)
                 sent, server.peers.sent = server.peers.sent, []
                 for to, data in sent:
-                    other = self._servers[to]
+                    other = self.servers[to]
                     other.run(partial(other.receive, node, data))
 
 
