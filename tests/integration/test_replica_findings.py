@@ -61,7 +61,7 @@ def load(cluster):
     def write():
         with quorate.Clerk(cluster.servers) as clerk:
             while not is_over.is_set():
-                counts.append(clerk.incr("counter"))
+                counts.append(clerk.increment("counter"))
 
     writer = threading.Thread(target=write)
     writer.start()
