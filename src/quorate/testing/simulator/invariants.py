@@ -59,7 +59,10 @@ class _Seen(NamedTuple):
 def _check_no_difference(name: NodeId, node: Node) -> None:
     """The nodes compare their replicas too. Whether its alarm is true or false, it is a fault."""
     if difference := node.comparer.verdict or node.comparer.undecided:
-        raise InvariantError(f"node {name} reports that {difference}")
+        raise InvariantError(
+            f"nodes have different states as of entry {difference.index}: node {name} reports that "
+            f"{difference}"
+        )
 
 
 class Invariants:
