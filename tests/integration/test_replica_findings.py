@@ -15,7 +15,9 @@ import quorate
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-STORE_HEX = "redis.call('SET', KEYS[1], string.format('%x', 254)) return redis.call('GET', KEYS[1])"
+STORE_HEX = (
+    "redis.call('SET', KEYS[1], string.format('%x', 2^32)) return redis.call('GET', KEYS[1])"
+)
 
 
 class Faults:
@@ -114,8 +116,8 @@ def test_a_changed_value_and_another_result_are_found_and_healed(tmp_path, monke
 
         odd = cluster.leader()
         with faults.wrong_arithmetic(odd), cluster.connect(odd) as connection:
-            assert connection.call("EVAL", STORE_HEX, 1, "hex") == b"ff"
-        check_hidden_and_heal(cluster, odd, "hex", b"fe")
+            assert connection.call("EVAL", STORE_HEX, 1, "hex") == b"100000001"
+        check_hidden_and_heal(cluster, odd, "hex", b"100000000")
 
 
 def test_two_nodes_that_differ_and_then_are_not_compared(tmp_path, monkeypatch):

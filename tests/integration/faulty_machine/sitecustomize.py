@@ -13,12 +13,11 @@ from quorate.kv.keyspace import Keyspace
 from quorate.kv.lua import printing
 
 _FAULTS = Path(os.environ["FAULTS"])
-_format_unsigned = printing.format_unsigned
 
 
-def _format_like_another_processor(directive, value):
+def _cast_like_another_processor(value):
     is_faulty = (_FAULTS / f"arithmetic-{os.getpid()}").exists()
-    return _format_unsigned(directive, value + is_faulty)
+    return float(value) + is_faulty
 
 
 def _spoil_memory():
@@ -33,5 +32,5 @@ def _spoil_memory():
     order.unlink()
 
 
-printing.format_unsigned = _format_like_another_processor
+printing.float = _cast_like_another_processor
 threading.Thread(target=_spoil_memory, daemon=True).start()
