@@ -73,7 +73,7 @@ def test_wrong_arguments(port):
         assert port.call(name, **arguments).status == 400
     assert port.call("key", key=b"missing").status == 404
     assert "there is no member 9" in port.call("remove", node=9).text
-    assert "was replaced meanwhile" in port.call("remove", node=2, data_id="earlier").text
+    assert "was replaced meanwhile" in port.call("remove", node=1, data_id="earlier").text
     assert "page of another node" in port.call("remove", node=1).text
     assert "no voter" in port.call("transfer", node=9).text
 

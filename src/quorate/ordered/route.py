@@ -162,9 +162,10 @@ class Route:
             if failure is None:
                 return
             self._cluster.avoid(address)
-            # Another program may listen at a learned address, as seen from here.
-            if result.is_refusal and not is_busy(failure) and address in self._cluster.given:
-                refusal = failure
+            if result.is_refusal:
+                # Another program may listen at a learned address, as seen from here.
+                if not is_busy(failure) and address in self._cluster.given:
+                    refusal = failure
             else:
                 self._search.note_failure(address, self.now)
                 if (error := self._search.take_error(addresses, self.now)) is not None:

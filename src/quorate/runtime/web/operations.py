@@ -57,14 +57,14 @@ async def remove(visit: Visit) -> HttpResponse:
     chosen = visit.arguments(_Removed)
     node = chosen.node
     await _check_may_order(visit, "REMOVE")
-    if node == visit.store.identity.node:
-        text = f"node {node} could not confirm its own removal: use the page of another node"
-        raise HttpError(HTTPStatus.CONFLICT, text)
     meant = next((member for member in visit.node.status().members if member.id == node), None)
     if meant is None:
         raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
     if chosen.data_id not in {"", meant.data_id}:
         text = f"member {node} was replaced meanwhile, and is not removed: look at the members"
+        raise HttpError(HTTPStatus.CONFLICT, text)
+    if node == visit.store.identity.node:
+        text = f"node {node} could not confirm its own removal: use the page of another node"
         raise HttpError(HTTPStatus.CONFLICT, text)
 
     def is_gone(status: NodeStatus) -> bool:
