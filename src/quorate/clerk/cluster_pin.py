@@ -54,7 +54,7 @@ class ClusterPin:
         own = self._clusters.setdefault(moves, cluster)
         if not own.matches(cluster):
             return False
-        if cluster.identity:
+        if cluster.identity and not own.is_always_known:
             self._clusters[moves] = cluster
         self.is_tentative = False
         return True
