@@ -7,9 +7,11 @@ from contextlib import closing
 
 from quorate.archive.date_search import DateSearch, read_head
 from quorate.archive.errors import DamageError, NoSuchMomentError
+from quorate.archive.memory import load_memory
 from quorate.archive.moments import LATEST, Moment, advice_on_unix_time
 from quorate.archive.replay import Position, Replay
 from quorate.codec.batch import Submission, decode_batch
+from quorate.codec.errors import DecodeError
 from quorate.raft.entry import EntryKind
 from quorate.raft.snapshot import LogStart
 from quorate.replica.failures import Interceptor, Place
@@ -57,6 +59,15 @@ class NodeData:
     @property
     def cluster_id(self) -> str:
         return self.identity.cluster_id
+
+    @property
+    def archive_location(self) -> str:
+        """Where the node has archived; empty if it has not, or if that cannot be read."""
+        try:
+            memory = load_memory(self._disk)
+        except DecodeError:
+            return ""
+        return "" if memory is None else memory.location
 
     @property
     def committed_index(self) -> int:

@@ -9,7 +9,6 @@ import click
 from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
-from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.interruption import interrupted_by_signals
@@ -17,6 +16,7 @@ from quorate.cli.new_cluster import print_next_steps, read_new_cluster
 from quorate.cli.parameters import Directory, NodeNumber
 from quorate.cli.sources import (
     MomentType,
+    archive_location_of,
     cluster_id_of,
     describe_state,
     open_source,
@@ -88,7 +88,7 @@ def restore(
             predecessors = origin_of(opened).lineage(old_id)
             replay = replay_source(opened, moment)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
-            archive = opened.archive.location if isinstance(opened, ArchiveReader) else ""
+            archive = archive_location_of(opened)
             _write(disk, replay, cluster_id, member, archive, predecessors)
     click.echo("\n".join(lines))
     click.echo(f"node {node} is the only member of the new cluster {cluster_id}")

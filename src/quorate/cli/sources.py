@@ -141,6 +141,13 @@ def origin_of(source: Source) -> Origin:
     return source.identity.origin if isinstance(source, NodeData) else source.origin
 
 
+def archive_location_of(source: Source) -> str:
+    """Returns where the source's cluster has archived; empty if that is not known."""
+    if isinstance(source, ArchiveReader):
+        return source.archive.location
+    return source.archive_location if isinstance(source, NodeData) else ""
+
+
 def replay_source(source: Source, moment: Moment | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
     try:

@@ -92,7 +92,7 @@ class CertificateStatus(msgspec.Struct, frozen=True):
         file: from which it was read.
         expires_ms: the end of its validity, in milliseconds since 1970.
         warning_ms: how long before that it should have been renewed; 0 if nothing may need it.
-        is_needed: whether the node's own certificate depends on it; a bundle may have others.
+        is_needed: whether the node's own certificate is known to depend on it.
     """
 
     kind: str
@@ -100,7 +100,7 @@ class CertificateStatus(msgspec.Struct, frozen=True):
     file: str
     expires_ms: int
     warning_ms: int = EXPIRY_WARNING_MS
-    is_needed: bool = True
+    is_needed: bool = False
 
     def is_due(self, date_ms: int) -> bool:
         """Whether an operator has to renew it at this date."""

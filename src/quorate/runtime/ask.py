@@ -18,6 +18,7 @@ from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import ANONYMOUS, Access, tls_problem
 from quorate.runtime.clerk_stream import Stream, TlsStream, stream_to
+from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.connecting import connect
 from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.errors import ProtocolError
@@ -213,9 +214,12 @@ async def ask_status(
 def parse_status(reply: bytes) -> NodeStatus | None:
     """Decodes an answer to `QUORATE.STATUS`; returns None if it is no status."""
     try:
-        return _decode_status(reply)
+        status = _decode_status(reply)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
+    if status.findings is None and status.certificates:  # an earlier release, which tells no date
+        return msgspec.structs.replace(status, clock_ms=wall_clock_ms())
+    return status
 
 
 async def ask_statuses(

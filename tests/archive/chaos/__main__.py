@@ -107,6 +107,7 @@ class Run:
         print(f"failures of the store that nodes reported: {len(self._observer.troubles)}")
         writers.ledger.check([self._story])
         self.problems += sorted(writers.problems)
+        self.problems += [f"false alarm: {each}" for each in sorted(self._observer.false_alarms)]
         self.problems += [
             f"there is a traceback in {machine.directory / 'log'}"
             for machine in machines.all

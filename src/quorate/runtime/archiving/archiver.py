@@ -20,7 +20,6 @@ from quorate.runtime.archiving.loss_watch import LossWatch
 from quorate.runtime.archiving.memory_keeper import MemoryKeeper
 from quorate.runtime.archiving.settings import (
     FINAL_WRITE_TIMEOUT_S,
-    IDLE_LISTING_S,
     STANDBY_S,
     WRITE_S,
     WRITER_LISTING_S,
@@ -63,6 +62,7 @@ class Archiver:
         self._rounds = Attempts("log")
         # Nodes that stand by wait for different times, so that only one takes over.
         self._patience_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
+        self._idle_listing_s = settings.idle_listing_s
         self._listed_at_s = self._complete_at_s = _now_s()
         self._task: asyncio.Task[None]
         node.overview.describe_archive = self._status
@@ -123,8 +123,8 @@ class Archiver:
     async def _round(self) -> None:
         copier, began_at_s, due = self._log, _now_s(), self._raft.commit_index
         copier.clock.measure(monotonic_us(), wall_clock_ms())
-        has_work = copier.logged_index < due or copier.is_broken
-        period_s = WRITER_LISTING_S if has_work and copier.is_writer else IDLE_LISTING_S
+        has_work = copier.logged_index < due or copier.is_broken or copier.has_written
+        period_s = WRITER_LISTING_S if has_work and copier.is_writer else self._idle_listing_s
         period_s = min(period_s, self._losses.recheck_s)
         if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
             await self._list()

@@ -56,6 +56,11 @@ class LogCopier:
         return self._bookmark is not None
 
     @property
+    def has_written(self) -> bool:
+        """Whether no listing has seen the node's latest pieces yet."""
+        return self.logged_index > self._logged_at_listing
+
+    @property
     def logged_index(self) -> int:
         """Up to where the archive has what it needs of this node's log."""
         return self.view.logged_index(log_start=self._raft.log_start.index)

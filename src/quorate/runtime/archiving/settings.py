@@ -11,7 +11,7 @@ STANDBY_S = 5.0
 WRITER_LISTING_S = 10.0
 """After this time the writer notices a second one, or that the archive has lost its end."""
 IDLE_LISTING_S = 60.0
-"""After this time a node without new entries notices that."""
+"""After this time an idle node notices that in a bucket, where each request costs money."""
 FIRST_RECHECK_S = 3.0
 """After this time a node notices that a fresh loss or gap has ended."""
 FINAL_WRITE_TIMEOUT_S = 3.0
@@ -31,3 +31,8 @@ class ArchiveSettings:
     store: ObjectStore
     hold_bytes: int = 0
     keep_ms: int | None = None
+
+    @property
+    def idle_listing_s(self) -> float:
+        """The time between two listings of a node that has nothing to write."""
+        return IDLE_LISTING_S if "://" in self.store.location("") else WRITER_LISTING_S
