@@ -5,6 +5,7 @@ import signal
 
 import pytest
 from tests.integration.eventually import HANG_S, eventually
+from tests.integration.findings import Observer
 
 from quorate.runtime.clerk import Clerk
 
@@ -149,3 +150,36 @@ def test_a_late_founding_member(machines):
     assert any(f"without an answer of {late.client}" in machine.log for machine in early)
     late.start(*founding_options([*early, late]))
     machines.wait_until_serving([*early, late])
+
+
+@pytest.mark.long
+def test_a_cluster_that_is_founded_twice(machines):
+    """Nodes 1 and 2 lose their disks while node 3 is down. The two logs were spliced."""
+    *victims, survivor = founders = machines.found(3)
+    with Clerk(survivor.client) as clerk:
+        clerk.put("k", "first", timeout=HANG_S)
+    (first,) = {machine.status().cluster_identity for machine in founders}
+    for machine in founders:
+        machine.kill()
+    for machine in victims:
+        machine.lose_data()
+        machine.start(*founding_options(founders))
+    machines.wait_until_serving(victims)
+    (second,) = {machine.status().cluster_identity for machine in victims}
+    assert len({"", first, second}) == 3
+
+    survivor.start(*founding_options(founders))
+    observer = Observer(victims[0].client, lambda: victims[0].log)
+    explained = observer.sees("member-refused")
+    for text in ("founded twice", first, second):
+        assert text in explained
+        assert text in survivor.log
+    assert (survivor.status().leader, survivor.status().cluster_identity) == (None, first)
+
+    survivor.kill()
+    survivor.lose_data()
+    survivor.start(f"--join={victims[0].client}")
+    machines.wait_until_up(survivor)
+    machines.member("rejoin", survivor.client, servers=victims)
+    assert survivor.status().cluster_identity == second
+    observer.sees_end("member-refused")

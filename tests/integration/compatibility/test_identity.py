@@ -1,0 +1,52 @@
+"""The identity of clusters in which nodes of an earlier release take part."""
+
+import pytest
+import redis
+from tests.integration.eventually import eventually
+from tests.integration.machines import QUORATE
+from tests.integration.test_start_command import founding_options
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+def identities(nodes):
+    return {node.status().cluster_identity for node in nodes}
+
+
+def test_a_mixed_founding_gets_its_identity_with_level_7(machines, release_of_level_6):
+    def prepare(machine):
+        machine.program = release_of_level_6 if machine.node == 1 else QUORATE
+
+    nodes = machines.found(3, prepare=prepare)
+    with redis.Redis(port=nodes[1].port) as client:
+        client.set("k", "v")
+    assert identities(nodes) == {""}
+    for node in nodes:
+        node.stop()
+        node.program = QUORATE
+        node.start("--preview-level")
+    machines.wait_until_serving(nodes)
+    eventually(lambda: machines.run_member("raise-level").returncode == 0, "the level is raised")
+    eventually(lambda: "" not in identities(nodes), "all have an identity")
+    (identity,) = identities(nodes)
+
+    assert machines.quorate("snapshot", f"--servers={nodes[0].client}").returncode == 0
+    for node in nodes:
+        node.kill()
+    nodes[0].start()
+    assert machines.wait_until_up(nodes[0]).cluster_identity == identity
+
+
+def test_data_of_an_earlier_release_stays_out_of_a_new_founding(machines, release_of_level_6):
+    machines.program = release_of_level_6
+    *victims, survivor = nodes = machines.found(3)
+    for node in nodes:
+        node.kill()
+        node.program = QUORATE
+    for node in victims:
+        node.lose_data()
+        node.start(*founding_options(nodes))
+    machines.wait_until_serving(victims)
+    survivor.start()
+    eventually(lambda: "founded twice" in survivor.log, "it is refused")
+    assert (survivor.status().leader, survivor.status().cluster_identity) == (None, "")

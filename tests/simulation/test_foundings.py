@@ -1,0 +1,162 @@
+"""The founding rule, in simulated clusters whose every step is scripted, and in drawn ones."""
+
+import random
+
+import pytest
+
+from quorate.node.settings import NodeSettings
+from quorate.raft.configuration import Member, NodeId
+from quorate.testing.simulator.clock import Clock
+from quorate.testing.simulator.foundings import simulate_foundings
+from quorate.testing.simulator.network import Network, links_between
+from quorate.testing.simulator.scheduler import Scheduler, Trace
+from quorate.testing.simulator.server import SimulatedServer
+from quorate.testing.simulator.settings import PERFECT, ServerSettings
+
+SETTINGS = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=16_384)
+
+
+class Founders:
+    """Three servers that keep the command that founds their cluster. None runs yet."""
+
+    def __init__(self, *, rejoin=False):
+        self.scheduler = Scheduler()
+        self.network = Network(
+            self.scheduler, random.Random(1), PERFECT, Trace(self.scheduler), None
+        )
+        members = tuple(Member(NodeId(node), client_address=f"server:{node}") for node in (1, 2, 3))
+        self.servers = {}
+        for member in members:
+            server = self.servers[member.id] = SimulatedServer(
+                member,
+                members,
+                scheduler=self.scheduler,
+                network=self.network,
+                clock=Clock(self.scheduler, start=0, rate_permille=1000),
+                rng=random.Random(member.id),
+                settings=SETTINGS,
+                peer=self.servers.__getitem__,
+                handshakes=True,
+            )
+            if rejoin:
+                server.patience_us = None
+
+    def start(self, *nodes, then_s):
+        for node in nodes:
+            self.servers[node].start()
+        self.wait(then_s)
+
+    def wait(self, seconds):
+        self.scheduler.run_until(self.scheduler.now + round(seconds * 1e6), lambda: None)
+
+    def kill(self, *nodes):
+        for node in nodes:
+            self.servers[node].kill(power=False)
+
+    def wipe(self, *nodes):
+        for node in nodes:
+            self.servers[node].lose_disk(founds_again=True)
+
+    def status(self, node):
+        return self.servers[node].node.status()
+
+    def identities(self, *nodes):
+        return {self.status(node).cluster_identity for node in nodes}
+
+    @property
+    def has_leader(self):
+        return any(each.node and each.node.raft.is_leader for each in self.servers.values())
+
+    def agree_and_cut_off_node_3(self):
+        """Lets all agree to a founding, of which only nodes 1 and 2 get entries."""
+        self.start(1, 2, 3, then_s=0.2)
+        assert self.servers[3].node.founding.origin.identity
+        self.network.cut(links_between({3}, {1, 2}))
+        self.wait(3)
+        assert self.status(1).commit_index > 0 == self.status(3).last_index
+
+
+def test_all_members_found_at_once_and_keep_the_identity():
+    cluster = Founders()
+    cluster.start(1, 2, 3, then_s=2)
+    (identity,) = cluster.identities(1, 2, 3)
+    assert len(identity) == 32
+    cluster.kill(1, 2, 3)
+    cluster.start(1, then_s=0)
+    assert cluster.identities(1) == {identity}
+
+
+def test_a_majority_founds_after_its_time_limit_and_a_late_member_follows():
+    cluster = Founders()
+    cluster.start(1, 2, then_s=9.5)
+    assert not cluster.has_leader
+    cluster.wait(3)
+    assert cluster.has_leader
+    cluster.start(3, then_s=1)
+    assert len(cluster.identities(1, 2, 3)) == 1
+
+
+def test_with_rejoin_all_members_must_answer():
+    cluster = Founders(rejoin=True)
+    cluster.start(1, 2, then_s=30)
+    assert not cluster.has_leader
+    cluster.start(3, then_s=2)
+    assert cluster.has_leader
+
+
+def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
+    """Node 3 led term 1 a second time, with the vote of node 2 that had lost its disk."""
+    cluster = Founders(rejoin=True)
+    cluster.agree_and_cut_off_node_3()
+    cluster.kill(1)
+    cluster.wipe(2)
+    cluster.network.heal()
+    cluster.start(2, then_s=30)
+    assert (cluster.status(2).term, cluster.status(3).term) == (0, 0)
+    cluster.start(1, then_s=3)
+    assert cluster.has_leader
+    assert cluster.status(3).last_index == cluster.status(1).last_index
+
+
+def test_a_founder_without_entries_votes_after_a_restart():
+    cluster = Founders(rejoin=True)
+    cluster.agree_and_cut_off_node_3()
+    cluster.kill(1, 2, 3)
+    cluster.network.heal()
+    cluster.start(1, 3, then_s=3)
+    assert cluster.has_leader
+
+
+def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
+    """It might replace a directory that has committed entries with node 1."""
+    cluster = Founders()
+    cluster.start(1, 2, then_s=13)
+    cluster.kill(1, 2)
+    cluster.start(2, 3, then_s=15)
+    assert not cluster.has_leader
+    cluster.start(1, then_s=3)
+    assert cluster.status(3).last_index == cluster.status(1).last_index
+
+
+@pytest.mark.parametrize("lost", [(2,), (2, 3)])
+def test_a_second_founding_never_mixes_with_the_first(lost):
+    cluster = Founders()
+    cluster.agree_and_cut_off_node_3()
+    first = cluster.status(1)
+    cluster.kill(1, 3)
+    cluster.wipe(*lost)
+    cluster.network.heal()
+    cluster.start(2, 3, then_s=14)
+    assert cluster.has_leader
+    cluster.start(1, then_s=3)
+    assert cluster.status(1).cluster_identity == first.cluster_identity
+    assert cluster.identities(2, 3).isdisjoint({first.cluster_identity, ""})
+    assert (cluster.status(1).leader, cluster.status(1).last_index) == (None, first.last_index)
+    assert cluster.servers[1].happened["servers refused"]
+
+
+@pytest.mark.long
+def test_drawn_foundings():
+    happened = simulate_foundings(seed=0, count=80)  # the 79th once found a deadlock
+    for event in ("disks lost before the first entry", "members cut off", "with --rejoin"):
+        assert happened[f"foundings: {event}"]
