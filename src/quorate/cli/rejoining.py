@@ -4,7 +4,7 @@ The node does what an operator would do, and only while its directory has neithe
 snapshot. So no data is ever discarded, and a member that was removed stays out with its data.
 
 1. The server starts as one of a new cluster, and ends when a member says that the cluster exists:
-   at once, or later if the members were down (`runtime.founding`).
+   at once, or later if the members were down (`runtime.founding`). It has no vote meanwhile.
 2. The directory gets a new identity without members, as `--join` makes it. Such a node has no vote.
 3. The server starts again, and a thread takes the steps of `quorate member rejoin` as a client.
 

@@ -39,6 +39,7 @@ from collections.abc import Collection
 from quorate.codec.origin import IDENTITY_LEVEL, NO_ORIGIN, Origin, identity_from, new_origin
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+from quorate.node.levels import ClusterLevel
 from quorate.raft.configuration import MAX_MEMBERS, Configuration, NodeId
 from quorate.raft.entry import EntryKind
 from quorate.replica.replica import Replica
@@ -55,16 +56,20 @@ class Founding:
     Args:
         identity: of the data directory.
         replica: of this node.
+        level: learns which levels the founders know.
 
     Attributes:
         origin: the present one; read-only.
     """
 
-    def __init__(self, identity: Identity, replica: Replica[Query, Reply]) -> None:
+    def __init__(
+        self, identity: Identity, replica: Replica[Query, Reply], level: ClusterLevel
+    ) -> None:
         self.origin = identity.origin
         self._identity = identity
         self._replica = replica
         self._raft = replica.raft
+        self._level = level
         self._members = Configuration(identity.members)
         self._hellos: dict[NodeId, Hello] = {}  # the latest of each node, while this one is empty
         self._answered_at: dict[NodeId, int] = {}
@@ -158,6 +163,10 @@ class Founding:
         if origin != self.origin:
             self._replica.abstain(is_abstaining=True)  # ends a candidacy in the other founding
             self.origin = origin
+            # The first leader sets the level, perhaps before its links are back.
+            for node, hello in self._hellos.items():
+                if origin.founders.get(node) == hello.data_id:
+                    self._level.announced(node, hello.levels)
         self._replica.abstain(is_abstaining=not self._may_vote())
 
     def _choose(self, now: int) -> Origin:

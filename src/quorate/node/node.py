@@ -136,7 +136,7 @@ class Node:
             comparer=self.comparer,
             election_timeout_us=election_timeout_us,
         )
-        self.founding = Founding(identity, self.replica)
+        self.founding = Founding(identity, self.replica, self.level)
         self.overview.read_origin = lambda: self.founding.final_origin
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)

@@ -313,7 +313,7 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
     )
     return (
         f"cluster {mine.cluster_id!r} was founded twice: {first}, and {second}. Decide which data "
-        "to keep: `quorate status` shows both. If those of the nodes that serve, stop the others, "
+        "to keep. If those of the nodes that serve, stop the others, "
         "start them on empty directories with `quorate serve --join`, and `quorate member rejoin` "
         "them. If not, stop all nodes, and `quorate recover` a node with the right data"
     )
