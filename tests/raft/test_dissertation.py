@@ -96,6 +96,19 @@ def test_majority_of_pre_votes():
     assert server.disk.state.voted_for == 1
 
 
+def test_server_that_may_not_stand():
+    server = Server(settings=PRODUCTION)
+    server.raft.allow_candidacy(is_allowed=False)
+    server.elapse(10 * PRODUCTION.election_timeout_us)
+    assert server.raft.role_name == "follower"
+    assert server.sent == []
+    server.receive(2, PreVote(1, 1, last_log_index=0, last_log_term=0))
+    assert server.take_one(PreVoteAnswer, to=2).vote_granted
+    server.raft.allow_candidacy(is_allowed=True)
+    server.time_out()
+    assert server.raft.role_name == "pre-candidate"
+
+
 def test_server_that_abstains():
     """Our own rule: a server that may have lost its data first asks whether its cluster is new."""
     server = Server(settings=PRODUCTION)

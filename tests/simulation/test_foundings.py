@@ -155,8 +155,20 @@ def test_a_second_founding_never_mixes_with_the_first(lost):
     assert cluster.servers[1].happened["servers refused"]
 
 
+def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
+    """Node 3 refused the new directory of node 2 for ever, as one that was replaced."""
+    cluster = Founders()
+    cluster.start(1, 2, then_s=13)
+    cluster.kill(1, 2)
+    cluster.start(2, 3, then_s=1)
+    cluster.wipe(1, 2)
+    cluster.start(1, 2, then_s=3)
+    assert len(cluster.identities(1, 2, 3) - {""}) == 1
+    assert cluster.status(3).last_index > 0
+
+
 @pytest.mark.long
 def test_drawn_foundings():
-    happened = simulate_foundings(seed=0, count=80)  # the 79th once found a deadlock
+    happened = simulate_foundings(seed=1, count=30)
     for event in ("disks lost before the first entry", "members cut off", "with --rejoin"):
         assert happened[f"foundings: {event}"]

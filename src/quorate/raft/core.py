@@ -240,6 +240,10 @@ class Raft(ServerState):
             told = self.propose(encode_date(date_ms), now, kind=EntryKind.NO_OP)
             role.lacks_date = told is None
 
+    def allow_candidacy(self, *, is_allowed: bool) -> None:
+        """Sets whether this server may stand for election. That has no influence on its vote."""
+        self._may_stand = is_allowed
+
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this server neither votes nor stands for election while its log is empty.
 
@@ -455,7 +459,7 @@ class Raft(ServerState):
 
     def _stand_for_election(self) -> None:
         is_needless = self._is_caretaker and not self._blocks_election
-        if is_needless or self._abstains() or not self._may_lead():
+        if is_needless or not self._may_stand or self._abstains() or not self._may_lead():
             self._role = Follower(election_deadline=self._new_election_deadline())
             return
         if not self._settings.pre_vote:

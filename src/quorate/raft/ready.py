@@ -63,6 +63,11 @@ class DurableState(msgspec.Struct, frozen=True):
     snapshot_is_lost: bool = False
 
     @property
+    def is_blank(self) -> bool:
+        """Whether this server has never voted and has no data."""
+        return self.term == 0 and self.snapshot.index == 0 and not self.entries
+
+    @property
     def start(self) -> LogStart:
         """What the log begins after."""
         return self.log_start or LogStart(self.snapshot.index, self.snapshot.term)

@@ -81,6 +81,7 @@ class ServerState:
         self._patience_us = 0  # how much longer servers may be silent because of it
         self._patient_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
+        self._may_stand = True
         self._is_abstaining = False
         self._is_caretaker = False
         self._blocks_election = False  # by a longer log, since this server last heard a leader

@@ -297,6 +297,10 @@ class Replica(Generic[QueryT, ResultT]):
         self.moved_at = now
         self._raft.sign_of_life(peer, now)
 
+    def allow_candidacy(self, *, is_allowed: bool) -> None:
+        """Sets whether this server may stand for election."""
+        self._raft.allow_candidacy(is_allowed=is_allowed)
+
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this server stays out of elections while its log is empty."""
         self._raft.abstain(is_abstaining=is_abstaining)

@@ -2,7 +2,9 @@
 
 Each server keeps the command that founds the cluster, with or without `--rejoin`, so one that loses
 its disk tries to found the cluster again. Any number of disks may be lost. Faults come at drawn
-times, and at the moments when a server agrees to a founding, leads, or gets its first entry.
+times, and at the moments when a server agrees to a founding, leads, or gets its first entry. In
+some runs a minority is kept from its first entry until the others have committed, and have failed.
+
 `OneHistory` is checked after each event. Then the faults end, and a leader has to commit an entry
 unless the disks that are left forbid that.
 """
@@ -11,13 +13,12 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from itertools import permutations
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.testing.simulator.clock import Clock
 from quorate.testing.simulator.draws import draw_network_faults, draw_server_settings
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.network import Network, links_between
+from quorate.testing.simulator.network import Link, Network, links_between
 from quorate.testing.simulator.one_history import OneHistory
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.scheduler import Scheduler, Trace
@@ -79,7 +80,10 @@ class FoundingWorld:
         self._ambush_share = rng.choice((0.0, 0.2, 0.5))
         self._longest_pause_us = rng.choice((300_000, 1_000_000, 2_000_000))
         self._longest_outage_us = rng.choice((300_000, 2_000_000, _FAULTS_US))
+        left_out = rng.choice((0, 0, (len(members) - 1) // 2))
+        self._left_out = rng.sample(self._servers, left_out)
         self._stages: dict[NodeId, tuple[object, ...]] = {}
+        self._heals = 0
         self._happened: Counter[str] = Counter()
 
     def run(self) -> Counter[str]:
@@ -94,9 +98,14 @@ class FoundingWorld:
             scheduler.after(delay_us, partial(self._start, server))
         for _ in range(rng.randrange(3)):
             rng.choice((self._isolate, self._cut_pair))(rng.choice(self._servers))
+        for server in self._left_out:  # it learns of that server from the others
+            self._network.cut(
+                links_between({server.id}, {rng.choice(self._servers).id} - {server.id})
+            )
         self._schedule_fault()
         scheduler.run_until(_FAULTS_US, self._after_event)
-        self._network.heal()
+        self._left_out = []
+        self._heal()
         self._network.faults = PERFECT
         for server in self._servers:
             self._start(server)
@@ -140,9 +149,26 @@ class FoundingWorld:
         stage = (founding.origin.identity, founding.has_data, raft.is_leader, raft.commit_index > 0)
         if self._stages.setdefault(server.id, stage) != stage:
             self._stages[server.id] = stage
+            if server in self._left_out:
+                self._network.cut(self._links_of(server))
+            elif self._left_out and raft.commit_index:
+                self._turn_tables()
             if self._rng.random() < self._ambush_share:
                 victim = self._rng.choice((server, self._rng.choice(self._servers)))
                 self._scheduler.after(self._rng.randrange(2_000), partial(self._strike, victim))
+
+    def _turn_tables(self) -> None:
+        """Lets the servers that were left out meet empty ones, while those with data are down."""
+        others = [server for server in self._servers if server not in self._left_out]
+        self._left_out = []
+        self._rng.shuffle(others)
+        self._heal()
+        self._lose_disk(others[0])
+        for server in others[1:]:
+            self._crash(server)
+
+    def _links_of(self, server: SimulatedServer) -> list[Link]:
+        return links_between({server.id}, {each.id for each in self._servers} - {server.id})
 
     def _strike(self, server: SimulatedServer) -> None:
         kinds: list[Callable[[SimulatedServer], None]]
@@ -162,21 +188,26 @@ class FoundingWorld:
         server.pause(self._draw_outage())
 
     def _isolate(self, server: SimulatedServer) -> None:
-        others = {other.id for other in self._servers if other is not server}
-        self._cut(links_between({server.id}, others))
+        self._cut(self._links_of(server))
         self._happened["members cut off"] += 1
 
     def _cut_pair(self, server: SimulatedServer) -> None:
         other = self._rng.choice([each for each in self._servers if each is not server])
-        self._cut([(one, two) for one, two in permutations((server.id, other.id))])
+        self._cut(links_between({server.id}, {other.id}))
 
-    def _cut(self, links: list[tuple[NodeId, NodeId]]) -> None:
+    def _cut(self, links: list[Link]) -> None:
+        heals = self._heals
+
         def restore() -> None:
-            if self._has_faults:
+            if self._heals == heals:
                 self._network.restore(links)
 
         self._network.cut(links)
         self._scheduler.after(self._draw_outage(), restore)
+
+    def _heal(self) -> None:
+        self._network.heal()
+        self._heals += 1
 
     def _lose_disk(self, server: SimulatedServer) -> None:
         """Empties a disk; often another server fails too, as in a power failure."""
