@@ -33,6 +33,7 @@ def time_until_error(client, *codes, command):
 
 
 def check_no_service(cluster, survivor, key):
+    eventually(lambda: cluster.status(survivor).obstacle, "it has shed its earlier clients")
     with cluster.connect(survivor) as client:
 
         def fails_in_time():  # on a busy machine perhaps not at once
@@ -101,6 +102,7 @@ def test_a_survivor_serves_nothing_stale(cluster, key):
                 assert other.call("SET", key, "second") == b"OK"
             cluster.kill(leader, third)
         time_until_error(client, "UNAVAILABLE", command=("GET", key))
-        cluster.restart(third)
-        # This reads through the survivor, whose own table still has the first value.
+    cluster.restart(third)
+    # This reads through the survivor, whose own table still has the first value.
+    with cluster.connect(survivor) as client:
         assert client.call("GET", key) == b"second"

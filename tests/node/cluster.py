@@ -604,6 +604,15 @@ class Cluster:
             for other in self.servers.keys() - set(nodes):
                 self.cut |= {(one, other), (other, one)}
 
+    def run_until_shed(self, server):
+        """Lets a server find out that it cannot serve. Connections made later stay open."""
+        server.connect().send("GET", "no such key")
+        for _ in range(200):
+            self.run(SECOND // 20)
+            if server.node.overview.obstacle:
+                return
+        raise AssertionError("it serves")
+
     def heal(self):
         """All links and disks work again."""
         cut, self.cut = self.cut, set()

@@ -94,6 +94,8 @@ def test_node_that_is_cut_off_hands_out_nothing(cluster, role):
     client = server.connect()
     fetch(cluster, client, prepare(cluster, client))  # its snapshot is up to date
     cluster.isolate(server.me)
+    cluster.run_until_shed(server)
+    client = server.connect()
     assert str(call(cluster, client, *BEGIN)).startswith("UNAVAILABLE")
     assert "has no backup" in str(call(cluster, client, *READ))
 

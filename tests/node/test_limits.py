@@ -754,6 +754,7 @@ def test_pending_bytes_are_released(seed):
 def test_failed_requests_leave_nothing(cluster, words):
     # An outage may last for hours, and clients keep retrying.
     server = without_leader(cluster)
+    cluster.run_until_shed(server)
     client = server.connect()
     value = "v" * 10_000
 
@@ -775,6 +776,7 @@ def test_failed_requests_leave_nothing(cluster, words):
 
 def test_connection_works_after_timeouts(cluster):
     server = without_leader(cluster)
+    cluster.run_until_shed(server)
     client = server.connect()
     for _ in range(3):
         client.send("GET", "k")

@@ -85,7 +85,7 @@ def test_waiting_scripts_time_out_together(cluster):
     assert codes[1:] == ["NOTEXECUTED"] * 9
     cluster.loses = lambda _: False
     cluster.run(5 * SECOND)
-    assert ask(cluster, clients[1], *COUNT) in {1, 2}
+    assert ask(cluster, server.connect(), *COUNT) in {1, 2}
 
 
 BY_DATA = ("EVAL", SLOW[1].replace("2500", "redis.call('GET', 'work')"), 0)

@@ -473,8 +473,9 @@ def test_clients_of_restoring_follower(parts):
     ask(parts, parts.leader, "SET", "k", "old")
     parts.run(SECOND)
     follower = parts.followers[0]
-    reader, writer, both = (follower.connect() for _ in range(3))
     assert lagging(parts) is follower
+    parts.run_until_shed(follower)
+    reader, writer, both = (follower.connect() for _ in range(3))
     follower.disk.snapshots_are_stalled = True
     parts.cut.clear()
     parts.run(SECOND)

@@ -93,8 +93,9 @@ def test_transaction_survives_a_change_of_leader(cluster):
 def test_watch_without_answer_aborts(cluster):
     """Programs send the rest together with `WATCH`, and do not expect it to fail."""
     server = cluster.followers[0]
-    client = server.connect()
     cluster.isolate(server.me)
+    cluster.run_until_shed(server)
+    client = server.connect()
     for line in ("WATCH k", "MULTI", "SET k v", "EXEC"):
         client.send(*line.split())
     cluster.run(NodeLimits().command_timeout_us)
@@ -109,8 +110,9 @@ def test_watch_without_answer_aborts(cluster):
 
 def test_lost_watch_is_not_forgotten(cluster):
     server = cluster.followers[0]
-    client = server.connect()
     cluster.isolate(server.me)
+    cluster.run_until_shed(server)
+    client = server.connect()
     client.send("WATCH", "a")
     cluster.run(NodeLimits().command_timeout_us)
     cluster.heal()

@@ -153,6 +153,7 @@ def test_an_old_password_on_a_node_without_a_leader_reaches_no_data(secure, admi
     secure.isolate(alone.me)
     assert admin("ACL SETUSER app <pw >new") == [b"OK"]
     assert Talk(secure, alone)("AUTH app new", wait=SECOND) == ["UNAVAILABLE"]
+    secure.run_until_shed(alone)
     app = Talk(secure, alone, "app pw")
     assert app("PING", "SET app:k v", "GET app:k", wait=3 * SECOND) == [
         b"PONG",

@@ -212,7 +212,10 @@ class SimulatedDriver:
         for connection, data in ready.replies:
             if connection in self._streams:
                 self._streams[connection].send_to_client(data)
-        for connection in ready.closing + ready.broken + ready.evicted + ready.killed:
+        for connection in ready.closing + ready.broken:
+            if connection in self._streams:
+                self._streams[connection].close_when_sent()
+        for connection in ready.evicted + ready.killed:
             if connection in self._streams:
                 self._streams[connection].close()
 

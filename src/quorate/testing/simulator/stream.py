@@ -70,6 +70,10 @@ class Stream:
             for piece in self._network.split(data):
                 self._arrive(to_server=False, action=partial(self._at_client, piece))
 
+    def close_when_sent(self) -> None:
+        """Ends the connection once the client has what the server has sent."""
+        self._arrive(to_server=False, action=self.close)
+
     def close(self) -> None:
         """Ends the connection; each end is told after a while, and data under way is lost."""
         if self._is_over:
