@@ -161,6 +161,14 @@ groups:
           summary: "{{ $labels.instance }}: all members offer a later level than the cluster has."
           action: "When you no longer want a way back, run `quorate member raise-level`."
 
+      - alert: QuorateReadsUnconfirmed
+        expr: quorate_finding{name="reads-unconfirmed"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the node knows a leader, but reads through it time out, so it sheds its clients."
+          action: "Check that its messages reach the leader, and its disk and processor."
+
       - alert: QuorateReplicaQuarantined
         expr: quorate_finding{name="replica-quarantined"} == 1
         for: 1m
