@@ -247,7 +247,7 @@ def test_commands_that_cert_prints_start_a_cluster(tmp_path):
             nodes.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE))
         options = status[1:]
         assert quorate("put", "k", "v", "--timeout", HANG_S, *options).stdout == b"OK\n"
-        assert b"(in 9 d): replace it" in quorate("explain", *options).stdout
+        assert b"[certificate-expiring]" in quorate("explain", *options).stdout
         quorate("cert", "renew")
         eventually(lambda: quorate(*status).stdout.count(b"(in 364 d)") == 3, "all are renewed")
 
