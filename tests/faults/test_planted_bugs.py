@@ -28,6 +28,7 @@ QUICK = {
     "collections/spop_by_own_chance",
     "slices/read_enters_an_open_entry",
     "redis/batch_sent_again_with_new_numbers",
+    "founding/empty_node_votes_for_any_member",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",
