@@ -175,7 +175,13 @@ def test_replace_keeps_other_keys_apart_from_the_commands(target, tmp_path):
     assert target.must("MGET", "kept", "counter", "a", "balance") == [b"1", b"1", None, None]
 
 
-def test_rewrite_during_the_import_leaves_the_state_at_its_start(one_node, target):
+@pytest.mark.parametrize(
+    ("moment", "state"),
+    [(b"SISMEMBER", "Nothing was written"), (b"jobs\r\n$1", "run FLUSHALL and FUNCTION FLUSH")],
+    ids=["checking", "loading"],
+)
+def test_files_that_redis_still_writes_are_refused(one_node, target, moment, state):
+    """The cluster lacked the later writes, and the status was 0."""
     with running_source(*APPEND_ONLY) as source:
         source.must("RPUSH", "jobs", 1, 2)
         source.must("PING")  # the write is in the file
@@ -184,10 +190,33 @@ def test_rewrite_during_the_import_leaves_the_state_at_its_start(one_node, targe
             if source.must("RPUSH", "jobs", 3) == 3:
                 rewrite(source)
 
-        with before_each(b"SISMEMBER", one_node.address(1)[1], go_on) as port:
-            ended = quorate("import", source.directory, "--servers", f"127.0.0.1:{port}")
-    assert b"Redis still runs" in ended.stderr
-    assert target.must("LRANGE", "jobs", 0, -1) == [b"1", b"2"]
+        with before_each(moment, one_node.address(1)[1], go_on) as port:
+            error = error_of(quorate("import", source.directory, "--servers", f"127.0.0.1:{port}"))
+    assert "Redis still writes" in error
+    assert state in error
+    assert target.must("DBSIZE") == ("FLUSHALL" in state)
+
+
+def test_data_directory_stands_for_its_latest_files(target):
+    """After `appendonly no`, the files that Redis had left behind were imported."""
+    with running_source(*APPEND_ONLY) as source:
+        source.must("SET", "k", "old")
+        source.must("CONFIG", "SET", "appendonly", "no")
+        source.must("SET", "k", "new")
+        dump = source.save()
+        now_s = dump.stat().st_mtime
+
+        def imported(path, *, written_s):
+            for file in source.directory.glob("*/*"):
+                os.utime(file, (0, written_s))
+            ended = run(target, path, "--replace")
+            assert (ended.returncode, ended.stderr) == (0, b"")
+            return target.must("GET", "k"), b"later than" in ended.stdout
+
+        assert imported(source.directory, written_s=now_s - 10) == (b"new", True)
+        assert imported(source.directory / "appendonlydir", written_s=now_s - 10) == (b"old", True)
+        os.utime(dump, (0, now_s + 20))  # as a copy that was made last
+        assert imported(source.directory, written_s=now_s + 10) == (b"old", False)
 
 
 def test_dump_beside_later_writes_gets_a_warning(target):

@@ -113,6 +113,7 @@ def test_zeros_of_a_failed_bitfield_arrive(target, kind):
         source.must("SET", "longer", "a", "EX", 100)
         for key in ("new", "longer"):
             source.must("BITFIELD", key, *["OVERFLOW", "FAIL", "INCRBY", "u2", "100", "7"])
+        running.lines.wait_for("the switch may have to compare the lengths")
         running.switch()
         assert target.must("STRLEN", "new") == 13
         assert target.contents() == source.contents()

@@ -19,9 +19,15 @@ from quorate.cli.import_source import Server, parse_source
 from quorate.cli.one_cluster import check_one_cluster
 from quorate.cli.parameters import Directory, Seconds, Size
 from quorate.runtime.access import Access, client_context, read_password
+from quorate.runtime.importing.clocks import check_date, warn_if_own_clock_differs
 from quorate.runtime.importing.files import FileImport
 from quorate.runtime.importing.live import LiveImport
-from quorate.runtime.importing.reports import ImportFailedError, Omissions, counted
+from quorate.runtime.importing.reports import (
+    ImportFailedError,
+    Omissions,
+    OutdatedFilesError,
+    counted,
+)
 from quorate.runtime.importing.source import Source
 from quorate.runtime.importing.switch import SwitchPlan
 from quorate.runtime.importing.target import ClusterLostError, Target
@@ -117,7 +123,8 @@ def import_(
                 directory = of_server.pop("spool_dir")
                 _refuse_options(list(of_server))
                 _check_readable(source)
-                _check_cluster(target, replace=replace)
+                _check_cluster(target, console, replace=replace)
+                warn_if_own_clock_differs(target, console)
                 files = FileImport(
                     target, omissions, console, directory, replaces=replace, is_single=single_file
                 )
@@ -128,12 +135,12 @@ def import_(
             else:
                 redis = stack.enter_context(contextlib.closing(_source_of(server, of_server)))
                 redis.connect()
-                _check_cluster(target, replace=replace)
+                _check_cluster(target, console, replace=replace)
                 live = _live_import(redis, target, omissions, console, of_server, replace=replace)
                 live.run()
                 console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
         except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
-            state = _state(target, live, replace=replace)
+            state = _state(error, target, live, replace=replace)
             status = (
                 ExitStatus.INTERRUPTED
                 if isinstance(error, KeyboardInterrupt)
@@ -179,8 +186,9 @@ def _source_of(server: Server, options: dict[str, Any]) -> Source:
     return Source(server.address, Access(options["source_user"] or server.user, secret, context))
 
 
-def _check_cluster(target: Target, *, replace: bool) -> None:
+def _check_cluster(target: Target, console: ImportConsole, *, replace: bool) -> None:
     target.connect()
+    check_date(target, console)
     if not replace and (keys := target.count_keys()):
         raise ImportFailedError(
             f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give --replace to "
@@ -227,16 +235,16 @@ def _reason(error: BaseException, name: str) -> str:
             return str(error)
 
 
-def _state(target: Target, live: LiveImport | None, *, replace: bool) -> str:
+def _state(error: BaseException, target: Target, live: LiveImport | None, *, replace: bool) -> str:
     """Says what an import that has failed leaves behind, and how to begin again."""
     if not target.has_written:
         return "Nothing was written"
-    if live is None:
+    if live is None and not isinstance(error, OutdatedFilesError):
         return (
             "The cluster has a part of the data, and its last key may be incomplete: run the "
             "import again with --replace"
         )
-    held = ", and keys that should expire soon do not" if live.holds_deadlines else ""
+    held = ", and keys that should expire soon do not" if live and live.holds_deadlines else ""
     again = (
         "run the import again; keys that the source has deleted meanwhile then stay"
         if replace

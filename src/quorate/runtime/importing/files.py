@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from quorate.runtime.importing import neighbours
-from quorate.runtime.importing.aof.layout import PART_ADVICE, is_manifest, locate
+from quorate.runtime.importing.aof.layout import PART_ADVICE, append_only_in, is_manifest, locate
 from quorate.runtime.importing.aof.whole import import_append_only
 from quorate.runtime.importing.loader import RECORDS_PER_REPORT, Loader, check, load_code
 from quorate.runtime.importing.reports import Console, Omissions, counted, named, what_was_imported
@@ -125,6 +125,8 @@ class FileImport:
     def of_path(self, path: Path) -> None:
         """Imports a file with all that belongs to it, or the data in a folder."""
         located = path if self.is_single else locate(path)
+        if path.is_dir() and located in append_only_in(path):
+            located = self._latest_in(path, located)
         if is_manifest(located):
             auxiliary = self._append_only(located)
         else:
@@ -147,8 +149,23 @@ class FileImport:
         """Imports standard input."""
         neighbours.warn_of_other_shards(None, self._records(file) or {}, self.console)
 
+    def _latest_in(self, folder: Path, append_only: Path) -> Path:
+        dump = neighbours.later_dump(append_only)
+        if dump is None or not dump.parent.samefile(folder):
+            return append_only
+        self.console.say(
+            f"{dump.name} is later than the append-only files. To import those instead, give "
+            f"{append_only}"
+        )
+        return dump
+
     def _append_only(self, located: Path) -> dict[bytes, bytes] | None:
-        auxiliary = import_append_only(
+        if (dump := neighbours.later_dump(located)) is not None:
+            self.console.say(
+                f"{dump} is later than the append-only files. If appendonly was turned off, they "
+                "are outdated: import that file instead"
+            )
+        return import_append_only(
             located,
             self.target,
             self.omissions,
@@ -156,8 +173,6 @@ class FileImport:
             directory=self.directory,
             replaces=self.replaces,
         )
-        neighbours.tell_of_newer_dump(located, self.console)
-        return auxiliary
 
     def _records(self, file: IO[bytes]) -> dict[bytes, bytes] | None:
         """Writes a file; after a check of all of it, unless it is a pipe.

@@ -1,4 +1,4 @@
-"""Warns if the other files in a data directory show that an import has not got all data."""
+"""Tells from the other files in a data directory whether an import gets all and the latest data."""
 
 import contextlib
 import re
@@ -6,10 +6,8 @@ from pathlib import Path
 
 from quorate.runtime.importing.aof.layout import append_only_in, is_manifest, paths_of
 from quorate.runtime.importing.reports import Console
+from quorate.transfer import rdb
 from quorate.transfer.records import SourceError
-
-SAME_TIME_S = 2.0
-"""Files that were written within this time count as written together, as at a shutdown."""
 
 _MASTER_WITH_SLOTS = re.compile(rb"^\w{40} \S+ \S*master\S* (?:\S+ ){5}\d", re.MULTILINE)
 _MAX_NODES_BYTES = 1024 * 1024
@@ -29,16 +27,25 @@ def warn_of_newer_append_only(dump: Path, auxiliary: dict[bytes, bytes], console
                 )
 
 
-def tell_of_newer_dump(located: Path, console: Console) -> None:
-    """Names a later dump. That is usual after a shutdown, and so no warning."""
-    with contextlib.suppress(OSError, SourceError):
-        for folder in _data_directories(located):
-            dump = folder / "dump.rdb"
-            if dump.is_file() and dump.stat().st_mtime > _written_s(located) + SAME_TIME_S:
-                console.say(
-                    f"{dump} was saved after the last write to the append-only files. If "
-                    "appendonly was turned off by then, they are outdated: import that file instead"
-                )
+def later_dump(located: Path) -> Path | None:
+    """Returns the `dump.rdb` beside append-only files if Redis began it after their last write.
+
+    It has all their writes, and further ones if `appendonly` was turned off. A copy may change the
+    dates of files, so the date within the dump has to be later too.
+    """
+    for dump in (folder / "dump.rdb" for folder in _data_directories(located)):
+        with contextlib.suppress(OSError, SourceError):
+            if dump.is_file() and min(dump.stat().st_mtime, _begun_s(dump)) > _written_s(located):
+                return dump
+    return None
+
+
+def _begun_s(dump: Path) -> int:
+    auxiliary: dict[bytes, bytes] = {}
+    with dump.open("rb") as file:
+        next(rdb.read_records(file, auxiliary), None)  # the auxiliary fields stand before it
+    second = auxiliary.get(b"ctime", b"")
+    return int(second) if second.isdigit() else 0
 
 
 def warn_of_other_shards(
@@ -64,4 +71,4 @@ def _data_directories(located: Path) -> list[Path]:
 def _written_s(located: Path) -> float:
     """Returns the date of the last write. Redis makes an empty incr file when it starts."""
     found = [path.stat() for path in paths_of(located)]
-    return max((each.st_mtime for each in found if each.st_size), default=0.0)
+    return max((each.st_mtime for each in found if each.st_size), default=found[0].st_mtime)

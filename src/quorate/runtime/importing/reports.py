@@ -11,6 +11,10 @@ class ImportFailedError(Exception):
     """The import cannot go on; the text says why, and what to do."""
 
 
+class OutdatedFilesError(ImportFailedError):
+    """A server has changed the files during their import."""
+
+
 class Console(Protocol):
     """The operator's terminal or log."""
 

@@ -4,7 +4,7 @@ import time
 from dataclasses import dataclass
 from itertools import islice
 
-from quorate.runtime.importing.clocks import warn_if_clocks_differ
+from quorate.runtime.importing.clocks import check_date, warn_if_clocks_differ
 from quorate.runtime.importing.comparison import Comparison
 from quorate.runtime.importing.follower import Follower
 from quorate.runtime.importing.mirror import Mirror
@@ -83,6 +83,7 @@ class Switch:
         while True:
             is_asked |= console.await_switch(_ROUND_PAUSE_S) or plan.is_automatic
             lag_s = self._follow()
+            self._unsent.announce_once(self._mirror.bitfields)
             writes = counted(self._mirror.writes, "change")
             console.show_progress(f"following: {lag_s:.2f} s behind, {writes} so far")
             if is_asked and lag_s <= CAUGHT_UP_S:
@@ -112,6 +113,7 @@ class Switch:
         return time.monotonic() - begun
 
     def _attempt(self) -> bool:
+        check_date(self._target, self._console)  # it may have jumped in an outage
         self._follower.refresh()  # what is done now does not prolong the pause
         begun = time.monotonic()
         if self._plan.pause_s is not None:

@@ -43,6 +43,11 @@ def check_fatal(reply: object) -> None:
         raise ClusterLostError(f"the cluster refuses: {reply}")
 
 
+def _as_ms(time_reply: list[bytes]) -> int:
+    seconds, microseconds = time_reply
+    return int(seconds) * 1000 + int(microseconds) // 1000
+
+
 class Target:
     """A client with one call at a time. Its methods raise `ClusterLostError`.
 
@@ -93,8 +98,16 @@ class Target:
         return sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
 
     def time_ms(self) -> int:
-        seconds, microseconds = self.ask(self._database, b"TIME")
-        return int(seconds) * 1000 + int(microseconds) // 1000
+        """Returns the time by the clocks of the nodes."""
+        return _as_ms(self.ask(self._database, b"TIME"))
+
+    def date_ms(self) -> int | None:
+        """Returns the date by which keys expire; None if the user may not run scripts.
+
+        The status of a node has it too, but needs the rights of an operator.
+        """
+        (reply,) = self.read(self._database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]])
+        return None if isinstance(reply, Exception) else _as_ms(reply)
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:
         self._begin(self._steps(database, commands, is_write=False))

@@ -23,10 +23,21 @@ class UnsentChanges:
         self._target = target
         self._console = console
         self._calls_before = self._calls()
+        self._is_announced = False
 
     def are_possible(self, sent_calls: int) -> bool:
         """Whether the source has executed other calls of `BITFIELD` than those that it has sent."""
         return self._calls() != self._calls_before + sent_calls
+
+    def announce_once(self, sent_calls: int) -> None:
+        """Tells the operator of a long switch before the writers are stopped for it."""
+        if not self._is_announced and self.are_possible(sent_calls):
+            self._is_announced = True
+            self._console.say(
+                "the source executes BITFIELD, and does not send all its effects. So the switch "
+                "may have to compare the lengths of all strings: allow a minute for each million "
+                "keys"
+            )
 
     def differing_keys(self) -> Iterator[Key]:
         """Yields the strings whose lengths differ."""

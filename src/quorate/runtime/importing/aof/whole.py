@@ -17,6 +17,7 @@ from quorate.runtime.importing.reports import (
     Console,
     ImportFailedError,
     Omissions,
+    OutdatedFilesError,
     counted,
     quoted,
     what_was_imported,
@@ -45,7 +46,7 @@ def import_append_only(
     """Imports the files of a manifest, or a single file. Returns the auxiliary fields of its RDB.
 
     Raises:
-        ImportFailedError: the cluster does not take them.
+        ImportFailedError: the cluster does not take them, or a server changes them.
         SourceError: they are damaged or incomplete.
     """
     begun, directory = time.monotonic(), directory or Path(tempfile.gettempdir())
@@ -63,57 +64,56 @@ def import_append_only(
         except (OSError, sqlite3.OperationalError) as error:
             raise temporary_files_failed(directory, error) from None
         try:
-            reading, keys = _check_and_write(
-                parts, ledger, target, omissions, console, replaces=replaces
-            )
+            foreign, now_ms = KeySet(ledger, "foreign_keys"), target.time_ms()
+            if replaces:
+                note_keys(target, foreign, console)
+            reading = _check(parts, Rehearsal(target, ledger, foreign), now_ms, omissions, console)
+            _refuse_changes(located, parts)
+            _warn_of_dropped_end(parts[-1], reading.dropped_bytes, console)
+            replay = Replay(target, ledger, foreign, console)
+            _Reading(replay, now_ms, console, "loading").read(parts)
+            replay.finish(omissions)
+            keys = max(0, target.count_keys() - len(foreign))
         except sqlite3.OperationalError as error:
             raise temporary_files_failed(directory, error) from None
         libraries = sum(
             load_code(record, target, omissions, replaces=replaces) is not None
             for record in reading.libraries.records()
         )
+        _refuse_changes(located, parts)
         console.say(
             f"imported {what_was_imported(keys, libraries)} in {time.monotonic() - begun:.1f} s, "
             f"after {counted(reading.commands, 'command')} of the files"
         )
-        if has_changed(located, parts):
-            console.warn(
-                "the append-only files have changed during the import, so Redis still runs, and "
-                "the cluster lacks its writes since the import began. Stop Redis and import "
-                "again, or import from the running server"
-            )
         return reading.auxiliary
 
 
-def _check_and_write(
-    parts: list[Part],
-    ledger: sqlite3.Connection,
-    target: Target,
-    omissions: Omissions,
-    console: Console,
-    *,
-    replaces: bool,
-) -> tuple["_Reading", int]:
-    """Returns what was read, and the number of keys that the cluster has got."""
-    foreign, now_ms = KeySet(ledger, "foreign_keys"), target.time_ms()
-    if replaces:
-        note_keys(target, foreign, console)
-    rehearsal = Rehearsal(target, ledger, foreign)
-    checked = _Reading(rehearsal, now_ms, console, "checking")
-    checked.read(parts)
-    for name in checked.unknown_commands:
+def _check(
+    parts: list[Part], rehearsal: Rehearsal, now_ms: int, omissions: Omissions, console: Console
+) -> "_Reading":
+    """Reads the files through, without writing to the cluster."""
+    reading = _Reading(rehearsal, now_ms, console, "checking")
+    reading.read(parts)
+    for name in reading.unknown_commands:
         omissions.omit(f"the command {quoted(name)}", "Quorate does not have it")
     rehearsal.refuse_losses(omissions)
-    if checked.dropped_bytes:
-        console.warn(
-            f"{parts[-1].path.name} ends within a command or transaction, as after a crash or an "
-            f"incomplete copy. Its last {counted(checked.dropped_bytes, 'byte')} are left out, "
-            "as Redis would do"
+    return reading
+
+
+def _refuse_changes(located: Path, parts: list[Part]) -> None:
+    if has_changed(located, parts):
+        raise OutdatedFilesError(
+            "Redis still writes the append-only files, so the cluster would lack its latest "
+            "writes: stop Redis, or import from the running server. For a trial, import a copy"
         )
-    replay = Replay(target, ledger, foreign, console)
-    _Reading(replay, now_ms, console, "loading").read(parts)
-    replay.finish(omissions)
-    return checked, max(0, target.count_keys() - len(foreign))
+
+
+def _warn_of_dropped_end(last: Part, size: int, console: Console) -> None:
+    if size:
+        console.warn(
+            f"{last.path.name} ends within a command or transaction, as after a crash or an "
+            f"incomplete copy. Its last {counted(size, 'byte')} are left out, as Redis would do"
+        )
 
 
 def _listed(parts: list[Part]) -> str:
