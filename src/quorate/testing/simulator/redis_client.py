@@ -23,7 +23,8 @@ from quorate.testing.simulator.history import Append, History, Read, Writer
 from quorate.testing.simulator.redis_link import RedisLink
 from quorate.testing.simulator.scheduler import Scheduler
 
-_RETRY_TIMEOUTS_US = (300_000, 3_000_000, None)
+_RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)
+"""With the first, nearly every lost reply ends its call."""
 _CANCELLATIONS = (0.0, 0.1)
 """The share of calls that the program cancels if they take long, as asyncio does."""
 _CANCELLED_WITHIN_US = 500_000
