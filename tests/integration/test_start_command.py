@@ -183,3 +183,22 @@ def test_a_cluster_that_is_founded_twice(machines):
     machines.member("rejoin", survivor.client, servers=victims)
     assert survivor.status().cluster_identity == second
     observer.sees_end("member-refused")
+
+
+@pytest.mark.long
+def test_no_cluster_begins_beside_a_recovered_one(machines):
+    """Nodes 2 and 3 came back empty, and took node 1 for a member without data."""
+    survivor, *victims = founders = machines.found(3)
+    lost = survivor.status().cluster_identity
+    for machine in founders:
+        machine.kill()
+    addresses = (f"--client={survivor.client}", f"--peer={survivor.peer}")
+    own = ("--id=1", f"--data-dir={survivor.data_dir}", *addresses)
+    ended = machines.quorate("recover", *own, "--cluster-id=recovered", "--force-new-cluster")
+    assert ended.returncode == 0, ended.stderr
+    survivor.start()
+    assert machines.wait_until_up(survivor).cluster_identity not in ("", lost)
+    for machine, options in zip(victims, ((), ("--rejoin",)), strict=True):
+        machine.lose_data()
+        line = refusal(machine, *founding_options(founders), *options)
+        assert f"its member at {survivor.client} has the data of cluster recovered" in line

@@ -191,7 +191,7 @@ def test_objects_of_a_node_are_counted():
 
 
 def test_unnoticed_damage_is_a_failure():
-    server = Cluster().followers[0]
+    server = Cluster().followers[1]  # where the drawn byte is one that this bug overlooks
     with pytest.MonkeyPatch.context() as patches:
         storage_plants.corruption_called_torn_tail(patches)
         with pytest.raises(InvariantError, match="has not noticed that its log is damaged"):
