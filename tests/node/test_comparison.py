@@ -1,9 +1,15 @@
 """Nodes compare their replicas: what is found, what is no alarm, and when rounds take place."""
 
-import pytest
-from tests.node.cluster import SECOND, Cluster
+import re
 
+import pytest
+from tests.node.cluster import SECOND, Cluster, Packet
+
+from quorate.cli.compare_result import RoundResult
+from quorate.cli.errors import CommandFailure
 from quorate.kv import level1
+from quorate.node.comparison.report import Report, Verdict, encode_report
+from quorate.node.comparison.status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
 from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import FEATURES, LEVELS, Levels
@@ -158,6 +164,22 @@ def test_two_of_five_that_agree_with_each_other_are_both_quarantined():
     assert quarantined(cluster) == odd
 
 
+def test_a_learner_that_differs_is_quarantined_and_outvotes_no_voter():
+    cluster = start(2)
+    learner = cluster.add(3)
+    ask(cluster, "QUORATE.MEMBER", "ADD", 3, "peer:3", "client:3", "data-3", "LEARNER")
+    cluster.run(SECOND)
+    spoil(learner)
+    spoil(cluster.leader)
+    ask(cluster, "DEL", "key")
+    cluster.run(SECOND)
+    assert not quarantined(cluster)
+    spoil(learner)
+    ask(cluster, "DEL", "key")
+    cluster.run(SECOND)
+    assert quarantined(cluster) == [learner]
+
+
 def test_quarantined_nodes_alone_do_not_stop_the_last_one():
     cluster = start()
     one, other = cluster.followers
@@ -165,9 +187,74 @@ def test_quarantined_nodes_alone_do_not_stop_the_last_one():
         server.node.quarantine("it has differed before", cluster.now)
         spoil(server)
     cluster.run(SECOND)
+    result = RoundResult(cluster.leader.node.status())
     ask(cluster, "APPEND", "key", "x")
+    ask(cluster, "QUORATE.COMPARE")
     cluster.run(SECOND)
     assert quarantined(cluster) == [one, other]
+    result.update([server.node.status() for server in cluster.up], None)
+    assert result.is_final
+    with pytest.raises(CommandFailure) as failure:
+        result.conclusion()
+    assert re.findall(r"heal (\d)", str(failure.value)) == [str(one.me), str(other.me)]
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_command_that_differs_on_each_node_in_turn_leaves_one_node_serving(size):
+    """All nodes judge before any hears of a quarantine."""
+    cluster = start(size)
+    cluster.holds = lambda packet: isinstance(packet.message, ReplicaReport)
+    for server in cluster.up:
+        spoil(server)
+        ask(cluster, "DEL", "key")
+        cluster.run(SECOND)
+    for packet in cluster.take_held():
+        cluster.hand_over(packet)
+    cluster.run(SECOND)
+    cluster.release()
+    cluster.run(3 * SECOND)
+    serving = [server for server in cluster.up if server not in quarantined(cluster)]
+    assert serving == cluster.up[-1:]
+    assert ask(cluster, "SET", "key", "value", at=serving[0]) == b"OK"
+
+
+@pytest.mark.parametrize("words", [("APPEND", "key", "x"), ("QUORATE.COMPARE",)])
+def test_a_node_that_has_lost_the_evidence_in_a_restart_is_told_the_verdict(words):
+    cluster = start()
+    odd, absent = cluster.followers
+    cluster.crash(absent)
+    spoil(odd)
+    ask(cluster, *words)
+    cluster.run(SECOND)
+    ask(cluster, "QUORATE.SNAPSHOT", at=odd)
+    cluster.run(SECOND)
+    restart(cluster, odd)
+    cluster.run(SECOND)
+    assert comparison(cluster.leader).undecided.nodes == (odd.me,)
+    cluster.restart(absent)
+    cluster.run(3 * SECOND)
+    assert quarantined(cluster) == [odd]
+
+
+def test_a_node_that_hears_only_the_leader_is_told_the_verdict():
+    cluster = start()
+    odd, other = cluster.followers
+    cluster.cut |= {(odd.me, other.me), (other.me, odd.me)}
+    spoil(odd)
+    ask(cluster, "APPEND", "key", "x")
+    cluster.run(SECOND)
+    assert quarantined(cluster) == [odd]
+
+
+def test_a_verdict_on_a_former_data_directory_is_ignored():
+    cluster = start()
+    server = cluster.followers[0]
+    verdict = Verdict("former", DifferenceStatus("replies", 1, (cluster.leader.me,)))
+    report = Report("data", 1, 0, b"", 0, None, is_quarantined=False, verdict=verdict)
+    cluster.loses = lambda packet: isinstance(packet.message, ReplicaReport)
+    server.receive(Packet(cluster.leader.me, server.me, ReplicaReport(0, 0, encode_report(report))))
+    cluster.run(SECOND)
+    assert not quarantined(cluster)
 
 
 def fill(cluster, keys=3_000):

@@ -60,9 +60,8 @@ class RoundResult:
     @property
     def is_final(self) -> bool:
         """Whether all have a digest, and those that a majority contradicts are quarantined."""
-        return len(self._digests) == len(self._members) and all(
-            self._statuses[node].quarantine is not None for node in self._outvoted
-        )
+        is_complete = len(self._digests) == len(self._members)
+        return is_complete and self._quarantined.issuperset(self._outvoted)
 
     def lines(self) -> list[str]:
         """Returns a line for each member."""
@@ -75,8 +74,7 @@ class RoundResult:
             CommandFailure: they are not, or that is not known.
         """
         digests = self._digests
-        quarantined = [node for node, status in self._statuses.items() if status.quarantine]
-        if wrong := sorted({*self._outvoted, *quarantined}):
+        if wrong := sorted({*self._outvoted, *self._quarantined}):
             commands = " and ".join(f"`quorate member heal {node}`" for node in wrong)
             raise CommandFailure(f"replicas differ: find out why, then run {commands}")
         if len(set(digests.values())) > 1:
@@ -100,11 +98,16 @@ class RoundResult:
         }
 
     @property
+    def _quarantined(self) -> set[int]:
+        return {node for node, status in self._statuses.items() if status.quarantine}
+
+    @property
     def _outvoted(self) -> list[int]:
         digests = self._digests
         voters = [member.id for member in self._members if member.votes]
+        serving = {digests[node] for node in voters if node in digests.keys() - self._quarantined}
         for digest, votes in Counter(digests[node] for node in voters if node in digests).items():
-            if 2 * votes > len(voters):
+            if 2 * votes > len(voters) and digest in serving:  # as the nodes judge
                 return [node for node in digests if digests[node] != digest]
         return []
 
@@ -119,11 +122,11 @@ class RoundResult:
         return _CUT_OFF if status.leader is None else _BEHIND
 
     def _describe(self, node: int) -> str:
-        digest, status = self._digests.get(node), self._statuses.get(node)
+        digest = self._digests.get(node)
         if digest is None:
             state = self._state(node)
             text = f"not compared: {_TEXTS.get(state, state)}"
         else:
             text = f"digest {digest[:_SHOWN_DIGITS]}"
             text += ", differs from the majority" * (node in self._outvoted)
-        return f"{text}, quarantined" if status is not None and status.quarantine else text
+        return f"{text}, quarantined" if node in self._quarantined else text

@@ -1,7 +1,10 @@
 """Exchanges reports with the other members, and finds out whether this node differs.
 
-Each node judges only itself, from reports that it has received first-hand. It needs no timer:
-reports leave in turns that heartbeats and entries cause anyway, in one write with those messages.
+Each node judges from reports that it has received first-hand. A majority also reports its verdict
+to the node that differs, which may have lost its results in a restart or may not hear all members.
+
+No timer is needed: reports leave in turns that heartbeats and entries cause anyway, in one write
+with those messages.
 """
 
 from functools import partial
@@ -9,11 +12,12 @@ from functools import partial
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
-from quorate.node.comparison.disputes import Difference, Disputes, Subject
+from quorate.node.comparison.disputes import Disputes, Subject
 from quorate.node.comparison.report import (
     MAX_REPORTED_CHECKSUMS,
     Peer,
     Report,
+    Verdict,
     decode_report,
     encode_report,
 )
@@ -84,10 +88,9 @@ class Comparer:
             self._compare_with(node, peer, now)
         for node, peer in self._peers.items():
             self._disputes.collect(node, partial(_result_of, peer))
-        lost = self._disputes.judge(self._raft.configuration, self._quarantined)
-        if self.verdict is None and lost is not None:
-            self.verdict = _describe(lost)
-        self.undecided = next(map(_describe, self._disputes.undecided(self._quarantined)), None)
+        self._disputes.judge(self._raft.configuration, self._quarantined)
+        self.verdict = self.verdict or self._disputes.outvoted.get(self._raft.me)
+        self.undecided = next(self._disputes.undecided(self._quarantined), None)
         period_s = self._present_period_s
         if period_s != self._period_s:
             self._period_s, self._compared_at = period_s, now
@@ -166,6 +169,8 @@ class Comparer:
         if peer is None or peer.report.boot != report.boot:  # a replay may give other replies
             peer = self._peers[node] = Peer(report)
         peer.take(report, now)
+        if report.verdict is not None and report.verdict.data_id == self._identity.data_id:
+            self.verdict = self.verdict or report.verdict.difference
 
     def _compare_with(self, node: NodeId, peer: Peer, now: int) -> None:
         checksums = self._replica.checksums
@@ -186,16 +191,25 @@ class Comparer:
 
     def _report_for(self, node: NodeId, now: int, *, is_quarantined: bool) -> Report:
         own, peer = self._replica.checksums, self._peers.get(node)
-        start, checksums = 0, b""
+        start, checksums, verdict = 0, b"", None
         wanted = own.first_index or self._replica.state.last_applied + 1
         if peer is not None:
             wanted = max(wanted, peer.checksums.next_index)
             if peer.is_heard(now):
                 start = max(peer.report.wanted_index, own.first_index)
                 checksums = own.between(start, start + MAX_REPORTED_CHECKSUMS)
-        identity, latest = self._identity, self._replica.digester.round
+            lost = self._disputes.outvoted.get(node)
+            if lost is not None and self._raft.me in lost.nodes and not is_quarantined:
+                verdict = Verdict(peer.report.data_id, lost)
         return Report(
-            identity.data_id, identity.boot, start, checksums, wanted, latest, is_quarantined
+            data_id=self._identity.data_id,
+            boot=self._identity.boot,
+            first_index=start,
+            checksums=checksums,
+            wanted_index=wanted,
+            round=self._replica.digester.round,
+            is_quarantined=is_quarantined,
+            verdict=verdict,
         )
 
 
@@ -205,7 +219,3 @@ def _result_of(peer: Peer, subject: Subject) -> bytes:
         return peer.checksums.at(subject.entry)
     latest = peer.report.round
     return latest.digest if latest is not None and latest.index == subject.entry else b""
-
-
-def _describe(difference: Difference) -> DifferenceStatus:
-    return DifferenceStatus(*difference.subject, difference.nodes)

@@ -8,6 +8,7 @@ the dispute. It stays open, so that a node which returns can still decide it.
 from collections.abc import Callable, Collection, Iterator
 from typing import Literal, NamedTuple
 
+from quorate.node.comparison.status import DifferenceStatus
 from quorate.raft.configuration import Configuration, NodeId
 
 MAX_DISPUTES = 64
@@ -21,17 +22,15 @@ class Subject(NamedTuple):
     entry: int
 
 
-class Difference(NamedTuple):
-    """The nodes whose result differs from this node's own."""
-
-    subject: Subject
-    nodes: tuple[NodeId, ...]
-
-
 class Disputes:
-    """The open disputes of one node."""
+    """The open disputes of one node.
+
+    Attributes:
+        outvoted: the first dispute that each node has lost, this node included; read-only.
+    """
 
     def __init__(self, me: NodeId) -> None:
+        self.outvoted: dict[NodeId, DifferenceStatus] = {}
         self._me = me
         self._results: dict[Subject, dict[NodeId, bytes]] = {}
         self._agreed_index: dict[NodeId, int] = {}
@@ -54,30 +53,30 @@ class Disputes:
 
     def forget(self, node: NodeId) -> None:
         """Drops the results of a data directory that is no member any more."""
+        self.outvoted.pop(node, None)
         self._agreed_index.pop(node, None)
         for results in self._results.values():
             results.pop(node, None)
 
-    def judge(
-        self, configuration: Configuration, quarantined: Collection[NodeId]
-    ) -> Difference | None:
-        """Closes the disputes that are decided; returns the first that this node has lost.
+    def judge(self, configuration: Configuration, quarantined: Collection[NodeId]) -> None:
+        """Closes the disputes that are decided, and notes the nodes that have lost them.
 
-        Quarantined nodes alone outvote no other one, so that a node is left to serve.
+        Nodes that are quarantined or outvoted cannot outvote another one by themselves. All nodes
+        judge in the order of the log, so one is left to serve even if each differs once before any
+        quarantine is reported.
         """
-        lost: Difference | None = None
-        for subject, results in list(self._results.items()):
-            majority = _majority(results, configuration)
-            if majority and results[majority[0]] != results[self._me]:
-                if all(node in quarantined for node in majority):
+        for subject in sorted(self._results, key=lambda each: each.entry):
+            results = self._results[subject]
+            if len(set(results.values())) > 1:
+                majority = _majority(results, configuration)
+                if not set(majority).difference(quarantined, self.outvoted):
                     continue
-                lost = lost or Difference(subject, majority)
-            elif not majority and len(set(results.values())) > 1:
-                continue
+                for node, result in results.items():
+                    if result != results[majority[0]]:
+                        self.outvoted.setdefault(node, DifferenceStatus(*subject, majority))
             del self._results[subject]
-        return lost
 
-    def undecided(self, quarantined: Collection[NodeId]) -> Iterator[Difference]:
+    def undecided(self, quarantined: Collection[NodeId]) -> Iterator[DifferenceStatus]:
         """Yields the differences from nodes that still serve, oldest first."""
         for subject, results in self._results.items():
             nodes = [
@@ -88,7 +87,7 @@ class Disputes:
                 and self._agreed_index.get(node, 0) < subject.entry
             ]
             if nodes:
-                yield Difference(subject, tuple(sorted(nodes)))
+                yield DifferenceStatus(*subject, tuple(sorted(nodes)))
 
 
 def _majority(results: dict[NodeId, bytes], configuration: Configuration) -> tuple[NodeId, ...]:

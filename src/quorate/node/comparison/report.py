@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
+from quorate.node.comparison.status import DifferenceStatus
 from quorate.raft.messages import Number
 from quorate.replica.comparison.checksums import CHECKSUM_BYTES, Window
 from quorate.replica.comparison.rounds import Round
@@ -10,6 +11,13 @@ from quorate.replica.comparison.rounds import Round
 MAX_REPORTED_CHECKSUMS = 4_000
 """With these a report is still a small message (`wire.pieces`)."""
 _SILENCE_US = 5_000_000
+
+
+class Verdict(msgspec.Struct, frozen=True, array_like=True):
+    """That the data directory with this id has differed from a majority."""
+
+    data_id: str
+    difference: DifferenceStatus
 
 
 class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -23,6 +31,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
         wanted_index: from where on the sender wants the receiver's checksums.
         round: the sender's latest.
         is_quarantined: whether the sender is known to differ.
+        verdict: on the receiver, if a majority that includes the sender has outvoted it.
     """
 
     data_id: str
@@ -32,6 +41,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
     wanted_index: Number
     round: Round | None
     is_quarantined: bool
+    verdict: Verdict | None
 
 
 encode_report = msgspec.msgpack.Encoder().encode
