@@ -17,8 +17,10 @@ from quorate.replica.comparison.rounds import REPEAT, Round, RoundState
 from quorate.replica.replicated_state import decode_section
 from quorate.replica.snapshot_taker import SnapshotTaker
 
-PAUSE_US = 4_000
-"""Between two steps, each of which takes about a millisecond."""
+_PAUSE_FACTOR = 4
+_MIN_PAUSE_US = 4_000
+_MAX_PAUSE_US = 20_000
+"""A step takes about a millisecond. The pause after it is a multiple of its turn's duration."""
 _HURRIED_STEPS = 4
 """While a snapshot waits, each turn makes this many steps, without a pause."""
 
@@ -87,6 +89,7 @@ class Digester:
         self._log_end = log_end
         self._steps: Iterator[bytes] = iter(())
         self._began_at: int | None = None
+        self._stepped_at: int | None = None  # None once the pause after that step has begun
         self._awaited_snapshot = 0
 
     def begin(self, entry: Entry, snapshot: Callable[[], Iterator[bytes]]) -> None:
@@ -100,7 +103,8 @@ class Digester:
         elif taking is not None and not is_repeat:
             state, self._awaited_snapshot = RoundState.SNAPSHOTTING, taking.index
         else:
-            state, self._began_at, self.due_at = RoundState.COMPUTING, None, 0
+            state, self.due_at = RoundState.COMPUTING, 0
+            self._began_at = self._stepped_at = None
             self._taker.give_way()
             self._steps = digest_in_steps(snapshot(), self._new_hash())
             self.is_walking = True
@@ -108,12 +112,16 @@ class Digester:
 
     def advance(self, now: int, *, hurries: bool) -> None:
         """Makes the next steps, if it is time for them. The state must not be busy."""
+        if self._stepped_at is not None:  # only the next turn tells how long a step has taken
+            pause_us = _PAUSE_FACTOR * (now - self._stepped_at)
+            self.due_at = now + min(max(pause_us, _MIN_PAUSE_US), _MAX_PAUSE_US)
+            self._stepped_at = None
         if now < self.due_at and not hurries:
             return
         if self._began_at is None:
             self._began_at = now
         self.duration_us = now - self._began_at
-        self.due_at = now if hurries else now + PAUSE_US
+        self.due_at = self._stepped_at = now
         for _ in range(_HURRIED_STEPS if hurries else 1):
             if digest := next(self._steps):
                 self._end(RoundState.DONE, digest)
