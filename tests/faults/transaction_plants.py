@@ -5,7 +5,6 @@ import copy
 from quorate.kv import transactions
 from quorate.kv.keyspace import Call
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import Transaction
 from quorate.node.read_queue import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
@@ -15,22 +14,22 @@ from quorate.wire.resp_reply import encode_reply
 def watch_misses_a_change(patches):
     """A key that has existed all the time counts as unchanged."""
 
-    def is_outdated(transaction, keyspace):
+    def is_outdated(watched, keyspace):
         return any(
             (keyspace.databases[each.database].get(each.key) is not None) != each.existed
-            for each in transaction.watched
+            for each in watched
         )
 
     patches.setattr(transactions, "is_outdated", is_outdated)
 
 
-def _without_last_set(transaction):
-    calls = [*transaction.calls]
+def _without_last_set(calls):
+    calls = [*calls]
     sets = [number for number, (_, words) in enumerate(calls) if words[0] == b"SET"]
     if not sets:
         return None
     calls[sets[-1]] = (0, [b"GET", b"none"])
-    return Transaction(transaction.user, transaction.watched, calls)
+    return calls
 
 
 def half_a_transaction_after_a_crash(patches):
@@ -48,10 +47,10 @@ def half_a_transaction_after_a_crash(patches):
 
         start(self, raft, new_marked_state, *rest, **options)
 
-    def execute_half(self, transaction):
-        half = _without_last_set(transaction)
+    def execute_half(self, user, watched, calls, size):
+        half = _without_last_set(calls)
         is_found = self._call.index <= found_until.get(self, 0)
-        return execute(self, half if half and is_found else transaction)
+        return execute(self, user, watched, half if half and is_found else calls, size)
 
     patches.setattr(Replica, "__init__", start_replica)
     patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
@@ -67,9 +66,10 @@ def half_a_transaction_after_an_election(patches):
         halved[self._machine] = is_first or halved.get(self._machine, False)
         return apply(self, entry, reads)
 
-    def execute_half(self, transaction):
-        half = _without_last_set(transaction)
-        return execute(self, half if half and halved.pop(self, False) else transaction)
+    def execute_half(self, user, watched, calls, size):
+        half = _without_last_set(calls)
+        is_halved = half and halved.pop(self, False)
+        return execute(self, user, watched, half if is_halved else calls, size)
 
     patches.setattr(ReplicatedState, "apply", apply_entry)
     patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
