@@ -115,6 +115,17 @@ def test_date_that_occurs_twice_is_refused(snapshots):
     assert at(log, 5.5, snapshots=snapshots) == (8, "")
 
 
+def test_error_that_was_seen_only_later_is_not_claimed_for_the_moment():
+    """A suspension after the moment looks like clocks that were behind from the start."""
+    log = DatedLog()
+    wait(log, 2)
+    log.true_ms += 8 * HOUR_MS
+    wait(log, 1)
+    index, remark = at(log, 1.5)
+    assert index == 3
+    assert "8.0 h behind the clock of the archiving node at index 5. If that was so at" in remark
+
+
 def test_wrong_date_neither_empties_the_archive_nor_lets_it_grow_for_ever():
     log = after_wrong_boot()
     assert remove_old(archive_of(log, {3, 4, 7}), keep_ms=5 * HOUR_MS) is None

@@ -91,6 +91,8 @@ def test_index(text):
         ("2026-12-25 14:03 CST", "is CET at that time"),
         ("2026-12-25 14:03 CEST", "is CET at that time"),
         ("2026-12-25 14:03 Europe/Atlantis", "knows no zone"),
+        ("2026-12-25 2:03 +01:00 pm", "write a time"),
+        ("2026-12-25 2:03 +01:00 CET PM", "write a time"),
         ("2026-12-25 14:03 AM", "no hour 14"),
         ("2026-02-30 14:03", "out of range"),
         ("Thu Dec 25 14:03:00 CET 2026", "is a Friday"),

@@ -60,7 +60,10 @@ def test_boot_with_wrong_clocks(tmp_path):
             while_wrong_s = wall_clock_ms() / 1000
             cluster.set_clocks("+0", 1, 2, 3)
             assert "365.0 d ahead of" in observer.sees("date-differs")
-            assert "add --correct" in observer.run("date").stderr
+            assert "use --correct" in observer.run("date").stderr
+            warnings = observer.run("export").stderr
+            assert "ahead of the clocks of its nodes" in warnings
+            assert "ahead of this machine's clock" in warnings
             assert "corrected: " in observer.run("date", "--correct").stdout
             observer.sees_end("date-differs")
             assert "nothing to correct" in observer.run("date", "--correct").stdout
@@ -76,5 +79,11 @@ def test_boot_with_wrong_clocks(tmp_path):
             cluster.set_clocks("+0", wrong)
             Observer.of(cluster, wrong).sees_end("clock-differs")
             client.delete("dated")
+
+            cluster.set_clocks("+2h", 1, 2, 3)  # as after a suspension
+            assert "--advance" in observer.sees("date-differs")
+            assert "corrected: " in observer.run("date", "--advance").stdout
+            observer.sees_end("date-differs")
+            assert client.get("session") is None
         eventually(lambda: "dated" in export_at(tmp_path / "archive", corrected_s).stdout, "export")
         assert "the date jumped" in export_at(tmp_path / "archive", while_wrong_s).stderr

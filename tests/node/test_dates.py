@@ -5,10 +5,18 @@ from tests.node.cluster import SECOND, Cluster
 from tests.node.test_time import HOUR, ask, fail_over, power_failure
 
 from quorate.node.findings.date import DATE
-from quorate.wire.announcement import Levels
+from quorate.wire.announcement import CLOCKS, Levels
 from quorate.wire.clock_message import ClockAnswer
 
 DAY_MS = 86_400_000
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(features=(CLOCKS,))
+    cluster.run_until_led()
+    cluster.settle()
+    return cluster
 
 
 def read_clocks(cluster):
@@ -75,7 +83,7 @@ def test_late_answer_says_nothing_about_a_clock(cluster):
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("by_ms", [DAY_MS, -DAY_MS])
 def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
-    cluster = Cluster(size=size)
+    cluster = Cluster(size=size, features=(CLOCKS,))
     cluster.run_until_led()
     cluster.run(SECOND)
     ask(cluster, "SET", "k", "v", "EX", 7200)
@@ -100,13 +108,71 @@ def test_finding_outlasts_an_election(cluster):
     assert len(found(cluster)["date-differs"]) == 2
 
 
-def test_earlier_level_has_the_finding_and_no_correction():
+def test_earlier_level_has_the_finding_and_cannot_shift_deadlines():
     cluster = Cluster(levels=Levels(1, 6))
     cluster.run_until_led()
     cluster.run(SECOND)
     set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
     assert found(cluster) == {"date-differs": [1, 2, 3]}
     assert "has level 6" in str(ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS))
+
+
+@pytest.mark.parametrize("level", [2, 6, 7])
+def test_date_that_fell_behind_in_a_suspension_is_advanced(level):
+    """The monotonic clock of a suspended machine stands still."""
+    cluster = Cluster(levels=Levels(1, level))
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    ask(cluster, "SET", "short", "v", "EX", 7200)
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    ask(cluster, "SET", "dated", "v", "PXAT", cluster[1].date_ms + DAY_MS)
+    assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"OK"
+    assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"The date agrees with the clocks"
+    assert ask(cluster, "GET", "short") is None
+    assert ask(cluster, "TTL", "dated") == pytest.approx(86_400, abs=1)
+    set_clocks(cluster, 0, 0, 0)
+    assert "date is ahead" in str(ask(cluster, "QUORATE.DATE", "ADVANCE", -DAY_MS))
+
+
+def test_follower_that_was_suspended_raises_no_alarm(cluster):
+    """Its monotonic clock has stood still, so all its earlier readings are a day behind."""
+    follower, other = cluster.followers
+    dates = follower.node.level.dates
+
+    def answer(server, asked_at, later_ms):
+        date_ms = server.node.level.dates.date_as_leader(cluster.now)
+        told_ms = 0 if date_ms is None else date_ms + later_ms
+        clock_answer = ClockAnswer(asked_at, server.date_ms + later_ms, told_ms)
+        dates.answered(server.me, clock_answer, cluster.now)
+        assert not found(cluster)
+
+    read_clocks(cluster)
+    before = cluster.now
+    cluster.run(SECOND // 10)
+    answer(follower, cluster.now, DAY_MS)
+    answer(other, cluster.now, DAY_MS)
+    answer(cluster.leader, before, 0)  # has waited in the connection
+    answer(cluster.leader, cluster.now, DAY_MS)
+    assert len(follower.node.status().clocks) == 3
+    assert follower.node.status().date_ms is not None
+
+
+def test_finding_ends_on_followers_with_the_correction(cluster):
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS)
+    cluster.run(SECOND // 5)
+    assert not found(cluster)
+
+
+def test_followers_know_the_date_if_the_leader_does_not_tell_it(cluster):
+    """A leader of an earlier release is not asked for its clock."""
+    cluster.features = ()
+    cluster.clock_errors_ms.update(dict.fromkeys((1, 2, 3), DAY_MS))
+    power_failure(cluster, HOUR)
+    assert not found(cluster)
+    cluster.clock_errors_ms.clear()
+    power_failure(cluster, HOUR)
+    assert found(cluster) == {"date-differs": [1, 2, 3]}
 
 
 def test_follower_names_the_leader(cluster):

@@ -158,7 +158,7 @@ def test_the_status_of_each_node(cluster):
             "data_bytes": 124,
             "max_memory": 0,
             "is_replaying": False,
-            "date_ms": server.date_ms if server is cluster.leader else None,
+            "date_ms": pytest.approx(server.date_ms, abs=1),
             "clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",

@@ -86,7 +86,8 @@ class Found:
     remarks: tuple[str, ...] = ()
 
 
-_ARCHIVER = "the clock of the archiving node"
+def _archiver(point: _Point) -> str:
+    return f"the clock of the archiving node at index {point.index}"
 
 
 class DateSearch:
@@ -138,7 +139,7 @@ class DateSearch:
             return
         offset_ms = before.calendar.offset_ms
         if after.calendar.corrected_index != before.calendar.corrected_index:
-            clock = f"the clocks at its correction with index {after.calendar.corrected_index}"
+            clock = f"the clocks until its correction at index {after.calendar.corrected_index}"
             self._corrections.append(
                 _Reading(after.index, offset_ms, after.calendar.offset_ms, clock)
             )
@@ -178,8 +179,8 @@ class DateSearch:
         if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
             raise NoSuchMomentError(
                 f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
-                f"{self._error(crossing, clock_ms)}. Writes after the jump may be older than the "
-                f"moment: give an index as --at, such as {crossing.before.index}"
+                f"{self._error(crossing, clock_ms)}. For the state before the jump, give --at "
+                f"{crossing.before.index}"
             )
         if crossing.is_whole:
             return Found(crossing.before.index, self._remarks(crossing, clock_ms))
@@ -223,14 +224,14 @@ class DateSearch:
         if before.clock_offset_ms is not None:
             ahead_ms = before.calendar.offset_ms - before.clock_offset_ms
             if abs(ahead_ms) > TOLERANCE_MS:
-                return self._describe_error(ahead_ms, _ARCHIVER)
+                return self._describe_error(ahead_ms, _archiver(before))
         return ""
 
     def _readings(self, first: _Point, clock_ms: int | None) -> list[_Reading]:
         """Returns the readings of clocks from a point on, the nearest first."""
         readings = [each for each in self._corrections if each.index >= first.index]
         readings += [
-            _Reading(point.index, point.calendar.offset_ms, point.clock_offset_ms, _ARCHIVER)
+            _Reading(point.index, point.calendar.offset_ms, point.clock_offset_ms, _archiver(point))
             for point in (first, self._last_clocked)
             if point is not None
             and point.clock_offset_ms is not None
@@ -244,8 +245,8 @@ class DateSearch:
 
     def _describe_error(self, ahead_ms: int, clock: str) -> str:
         return (
-            f"the cluster's date was {describe_difference(ahead_ms)} {clock}. By the cluster's "
-            f"date, the moment was then about {format_date(self._date_ms + ahead_ms)}"
+            f"the cluster's date was {describe_difference(ahead_ms)} {clock}. If that was so at "
+            f"the moment, you need about --at {format_date(self._date_ms + ahead_ms)}"
         )
 
 

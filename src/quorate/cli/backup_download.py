@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+import click
+
 from quorate.archive.names import format_date
 from quorate.cli.cluster_options import with_advice
 from quorate.cli.errors import CommandFailure, ExitStatus
@@ -20,6 +22,7 @@ from quorate.cli.output_file import OutputFile
 from quorate.cli.progress_line import ProgressLine
 from quorate.cli.survey import Answer, ask_each, statuses_in
 from quorate.node.backups import TAKING
+from quorate.node.findings.date import date_error_ms, describe_difference
 from quorate.node.status import NodeStatus
 from quorate.runtime.access import Access
 from quorate.runtime.ask import (
@@ -125,8 +128,19 @@ async def _followers_first(servers: Sequence[str], access: Access, timeout_s: fl
     """Orders the servers. The user may lack the permission for their status; then they stay."""
     answers = await ask_each(servers, timeout_s=min(timeout_s, _STATUS_TIMEOUT_S), access=access)
     common_cluster(statuses_in(answers))
+    _warn_of_wrong_date(answers)
     ranks = {server: _rank(answer) for server, answer in zip(servers, answers, strict=True)}
     return sorted(ranks, key=ranks.__getitem__)
+
+
+def _warn_of_wrong_date(answers: Sequence[Answer]) -> None:
+    errors_ms = (date_error_ms(status) for status in answers if isinstance(status, NodeStatus))
+    if ahead_ms := next(filter(None, errors_ms), 0):
+        click.echo(
+            f"quorate: warning: the cluster's date is {describe_difference(ahead_ms)} the clocks "
+            "of its nodes, and so are the deadlines in this copy: run `quorate date`",
+            err=True,
+        )
 
 
 def _rank(answer: Answer) -> int:

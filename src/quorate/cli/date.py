@@ -20,7 +20,16 @@ from quorate.wire.announcement import LEVELS
 
 
 @click.command()
-@click.option("--correct", is_flag=True, help="Set the date to the clocks of a majority.")
+@click.option(
+    "--correct",
+    is_flag=True,
+    help="Set the date to the clocks of a majority. Keys keep their times to live.",
+)
+@click.option(
+    "--advance",
+    is_flag=True,
+    help="Move the date forward to those clocks, as after an outage. Keys keep their deadlines.",
+)
 @cluster_options
 @click.option(
     "--timeout",
@@ -29,18 +38,22 @@ from quorate.wire.announcement import LEVELS
     show_default=True,
     help="Seconds to wait for the leader and the correction.",
 )
-def date(*, correct: bool, servers: tuple[str, ...], access: Access, timeout: float) -> None:
+def date(
+    *, correct: bool, advance: bool, servers: tuple[str, ...], access: Access, timeout: float
+) -> None:
     """Compares the cluster's date with the clocks of its nodes.
 
-    Keys expire by that date. If it is wrong, the command says what --correct would do, and its exit
-    status is 1. A correction shifts all deadlines, so that each key keeps its time to live. It does
-    no harm to repeat it.
+    Keys expire by that date. If it is wrong, the command says what --correct and --advance would
+    do, and its exit status is 1. It does no harm to repeat either.
     """
-    asyncio.run(_run(servers, access, timeout_s=timeout, corrects=correct))
+    if correct and advance:
+        raise click.UsageError("give either --correct or --advance")
+    option = "--correct" if correct else "--advance" if advance else None
+    asyncio.run(_run(servers, access, option, timeout_s=timeout))
 
 
 async def _run(
-    servers: tuple[str, ...], access: Access, *, timeout_s: float, corrects: bool
+    servers: tuple[str, ...], access: Access, option: str | None, *, timeout_s: float
 ) -> None:
     leader = LeaderClient(servers, timeout_s=timeout_s, access=access)
     status = await _status_with_date(leader)
@@ -54,23 +67,43 @@ async def _run(
             "no majority of the voters has clocks that agree within 2 s: set the clocks, start the "
             "nodes that are down, and run this again"
         )
-    if abs(by_ms) <= (AGREEMENT_MS if corrects else TOLERANCE_MS):
+    if abs(by_ms) <= (AGREEMENT_MS if option else TOLERANCE_MS):
         click.echo("the date agrees with the clocks of a majority; there is nothing to correct")
         return
     click.echo(f"the date is {describe_difference(-by_ms)} the clocks of a majority")
     _warn_of_own_clock(status)
-    if status.level < CORRECTION_LEVEL:
-        raise CommandFailure(_advice_for_old_level(status.level))
-    click.echo(
-        f"a correction moves the date and all deadlines {format_duration(abs(by_ms))} "
-        f"{'forward' if by_ms > 0 else 'back'}; each key keeps the time that it has left to live"
-    )
-    if not corrects:
-        raise CommandFailure("nothing was changed: if the clocks are right, add --correct")
+    effects = _effects(by_ms, status.level)
+    if not effects or (option == "--correct" and option not in effects):
+        raise CommandFailure(_advice_for_old_level(status.level, is_behind=by_ms > 0))
+    if option is None or option not in effects:
+        for each, effect in effects.items():
+            click.echo(f"{each} {effect}")
+        raise CommandFailure(
+            f"nothing was changed: if the clocks are right, use {' or '.join(effects)}"
+        )
+    click.echo(f"{option} {effects[option]}")
+    order: list[str | int] = [option.removeprefix("--").upper(), by_ms]
     status = await leader.order(
-        ["CORRECT", by_ms], _is_right, command=b"QUORATE.DATE", check_with="quorate date"
+        order, _is_right, command=b"QUORATE.DATE", check_with="quorate date"
     )
     click.echo(f"corrected: the cluster's date is {format_date(status.date_ms or 0)}")
+
+
+def _effects(by_ms: int, level: int) -> dict[str, str]:
+    """Returns the options that can change the date by this much, each with what it does."""
+    distance = f"{format_duration(abs(by_ms))} {'forward' if by_ms > 0 else 'back'}"
+    effects = {}
+    if by_ms > 0:
+        effects["--advance"] = (
+            f"moves only the date {distance}, as after an outage; keys with a deadline in that "
+            "time expire at once"
+        )
+    if level >= CORRECTION_LEVEL:
+        effects["--correct"] = (
+            f"moves the date and all deadlines {distance}; each key keeps the time that it has "
+            "left to live"
+        )
+    return effects
 
 
 async def _status_with_date(leader: LeaderClient) -> NodeStatus:
@@ -116,12 +149,16 @@ def _warn_of_own_clock(status: NodeStatus) -> None:
         )
 
 
-def _advice_for_old_level(level: int) -> str:
+def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
+    meanwhile = (
+        "Or use --advance, which works at this level"
+        if is_behind
+        else "Until then, let keys expire after a time (EX, EXPIRE), not at a date (EXAT, EXPIREAT)"
+    )
     is_draft = LEVELS.draft_of(CORRECTION_LEVEL)
     option = " and --preview-level" if is_draft else ""
     return (
         f"the cluster has level {level}, and a correction needs level {CORRECTION_LEVEL}: start "
         f"the nodes one by one with this release{option}, run `quorate member raise-level`, and "
-        "then `quorate date --correct`. Until then, let keys expire after a time (EX, EXPIRE), "
-        "not at a date (EXAT, EXPIREAT)"
+        f"then `quorate date --correct`. {meanwhile}"
     )

@@ -5,11 +5,12 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from quorate.archive.date_search import read_head
 from quorate.archive.errors import reading
 from quorate.archive.moments import Moment
 from quorate.cli.backup_download import download_backup
 from quorate.cli.errors import CommandFailure
-from quorate.cli.sources import BackupSource, open_source, replay_source
+from quorate.cli.sources import BackupSource, open_source, replay_source, warn_of_future_date
 from quorate.runtime.access import Access
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.records import Record, SourceError
@@ -35,6 +36,8 @@ def records_of_source(source: str, moment: Moment | None) -> Iterator[Iterator[R
     """Gives the records of a backup, or of a moment in an archive or a data directory."""
     with open_source(source) as opened:
         if isinstance(opened, BackupSource) and moment is None:
+            head = read_head(opened.snapshot, opened.snapshot_location)
+            warn_of_future_date(head.time_ms + head.calendar.offset_ms)
             sections = _sections(opened)  # without the whole state in memory
         else:
             sections = replay_source(opened, moment).state.snapshot()

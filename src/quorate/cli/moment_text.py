@@ -39,7 +39,7 @@ _TIME = (
 )
 _ZONE = (
     r"(?: ?(?:(?:utc|gmt)(?=[+-]\d\d:?\d\d))?(?P<offset>[+-]\d\d(?::?\d\d){0,2})"
-    r"(?: \(?[a-z][a-z ]*\)?)?| ?(?P<zone>[a-z]{1,6}|[a-z]+/[a-z_/-]+))?"
+    r"(?: (?!.*\b[ap]m\b)\(?[a-z][a-z ]*\)?)?| ?(?P<zone>[a-z]{1,6}|[a-z]+/[a-z_/-]+))?"
 )
 _CLOCK = rf"(?:(?P<before>[t_:-]|,? | at ){_TIME}{_ZONE})?"
 _FORMS = tuple(

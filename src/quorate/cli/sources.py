@@ -159,7 +159,7 @@ def replay_source(source: Source, moment: Moment | None) -> Replay:
         raise NoSuchMomentError(f"{error}. The moment was read as {understood}") from error
     show_moment(moment, replay.remarks)
     if replay.date_ms is not None and replay.state.level > 1:
-        _warn_of_future_date(replay.date_ms)
+        warn_of_future_date(replay.date_ms)
     return replay
 
 
@@ -171,7 +171,8 @@ def show_moment(moment: Moment | None, remarks: tuple[str, ...] = ()) -> None:
         click.echo(f"quorate: {text}", err=True)
 
 
-def _warn_of_future_date(date_ms: int) -> None:
+def warn_of_future_date(date_ms: int) -> None:
+    """Warns of a state whose date shows that it is wrong, or that this machine's clock is."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         click.echo(
             f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "

@@ -179,7 +179,7 @@ QUORATE.add(
 )
 QUORATE.add("QUORATE.COMPARE", "admin noscript @quorate", "Lets all nodes compare their contents.")
 QUORATE.add(
-    "QUORATE.DATE CORRECT milliseconds [STAMP stamp]",
+    "QUORATE.DATE <CORRECT | ADVANCE> milliseconds [STAMP stamp]",
     "admin noscript @quorate",
     "Sets the cluster's date to the clocks of a majority.",
 )

@@ -162,10 +162,14 @@ class LocalCommands:
         match name:
             case "quorate.date":
                 order = self._overview.stamps.checked(arguments)
-                if len(order) != 3 or order[1].upper() != b"CORRECT":
+                if len(order) != 3 or order[1].upper() not in {b"CORRECT", b"ADVANCE"}:
                     raise CommandError("syntax error")
-                by_ms = parse_integer(order[2])
-                is_corrected = self._level.dates.correct(by_ms, now, leader_address=leader_address)
+                is_corrected = self._level.dates.correct(
+                    parse_integer(order[2]),
+                    now,
+                    shifts_deadlines=order[1].upper() == b"CORRECT",
+                    leader_address=leader_address,
+                )
                 return OK if is_corrected else SimpleString("The date agrees with the clocks")
             case "quorate.acknowledge":
                 return int(self._overview.acknowledge(arguments[1].decode(errors="replace")))

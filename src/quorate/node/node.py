@@ -208,7 +208,7 @@ class Node:
             now: the present time.
         """
         self.level.announced(hello.sender, hello.levels)
-        self.level.dates.read(hello.sender, hello.date_ms, now)
+        self.level.dates.announced(hello, now)
         self.level.dates.read(self.raft.me, date_ms, now)
         self.meter.set_date(date_ms, now)
         self.comparer.announced(hello.sender, takes_reports=COMPARISON in hello.features)

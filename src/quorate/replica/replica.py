@@ -318,9 +318,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Takes in the date on which the clocks of a majority agree; None if they do not."""
         self._raft.set_date(date_ms, now)
 
-    def correct_date(self, date_ms: int, now: int) -> None:
-        """Makes this the present date of the cluster, if this server leads."""
-        self._raft.propose(encode_date(date_ms), now, kind=EntryKind.DATE)
+    def correct_date(self, date_ms: int, now: int, *, shifts_deadlines: bool) -> None:
+        """Makes this the present date of the cluster, if this server leads; see `Calendar`."""
+        kind = EntryKind.DATE if shifts_deadlines else EntryKind.NO_OP
+        self._raft.propose(encode_date(date_ms), now, kind=kind)
 
     def set_level(self, change: LevelChange, now: int) -> None:
         """Sets the rules by which entries are applied, if this server leads."""

@@ -12,8 +12,6 @@ DATE = Family()
 TOLERANCE_MS = 5_000
 """Well above what clocks that agree, delays and many elections can add up to."""
 
-_CORRECT = "if the clocks are right, run `quorate date --correct`; else set them"
-
 
 def describe_difference(ahead_ms: int) -> str:
     """Returns words such as `3.0 h ahead of`."""
@@ -35,19 +33,32 @@ def ahead_of_majority_ms(status: NodeStatus, date_ms: int) -> int:
     return max(0, date_ms - clocks[majority - 1]) + min(0, date_ms - clocks[-majority])
 
 
+def date_error_ms(status: NodeStatus) -> int:
+    """Returns by how much the cluster's date is ahead of a majority; 0 within the tolerance."""
+    ahead_ms = 0 if status.date_ms is None else ahead_of_majority_ms(status, status.date_ms)
+    return ahead_ms if abs(ahead_ms) > TOLERANCE_MS else 0
+
+
 @DATE.finding(
     "date-differs",
     "critical",
     cause="the cluster's date differs from the clocks of a majority, so keys that are given a date "
     "expire too early or too late",
-    action=_CORRECT,
+    action="if the clocks are right, run `quorate date --correct`; else set them",
+    delay_s=2,  # a leader that was suspended has an old date until it learns of its successor
+    is_evident=True,
 )
 def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
-    ahead_ms = 0 if status.date_ms is None else ahead_of_majority_ms(status, status.date_ms)
-    if abs(ahead_ms) <= TOLERANCE_MS:
+    if not (ahead_ms := date_error_ms(status)):
         return
-    action = _CORRECT
-    if status.level < CORRECTION_LEVEL:
+    action = ""
+    if ahead_ms < 0:
+        or_correct = " or `quorate date --correct`" if status.level >= CORRECTION_LEVEL else ""
+        action = (
+            f"if the clocks are right, run `quorate date --advance`{or_correct}; else set them. "
+            "`quorate date` says what becomes of the keys"
+        )
+    elif status.level < CORRECTION_LEVEL:
         action = (
             f"if the clocks are right, the cluster needs level {CORRECTION_LEVEL} for a "
             "correction, and `quorate date` says how; else set them"
