@@ -2,7 +2,6 @@
 
 import shutil
 import threading
-import time
 import weakref
 from collections.abc import Callable
 
@@ -38,4 +37,4 @@ def _repeat(reference: "weakref.WeakMethod[Callable[[], None]]") -> None:
     while (work := reference()) is not None:
         work()
         del work
-        time.sleep(PERIOD_S)
+        threading.Event().wait(PERIOD_S)  # `time.sleep` fails under libfaketime
