@@ -162,6 +162,8 @@ def test_the_status_of_each_node(cluster):
             "clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",
+            "file_problems": [],
+            "former_archive": "",
             "comparison": {
                 "replies_index": 0,  # these nodes announce no feature
                 "period_s": 3600,
