@@ -66,7 +66,7 @@ groups:
   - name: quorate-findings
     rules:
       - alert: QuorateNoLeader
-        expr: quorate_finding{name="no-leader"} == 1
+        expr: (quorate_finding{name="no-leader"} == 1) or (quorate_raft_has_leader == 0 unless on (job, instance) quorate_finding)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -79,7 +79,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node hears a leader, but cannot complete a read, and sends its clients away."
-          action: "Check the network from the node to the leader, and that its processor keeps up."
+          action: "Check the network from the node to the leader, and that its disk and processor keep up."
 
       - alert: QuorateWritesStalled
         expr: quorate_finding{name="writes-stalled"} == 1
@@ -90,43 +90,51 @@ groups:
           action: "Check the disks of the voters, and the network between them."
 
       - alert: QuorateFollowerSilent
-        expr: quorate_finding{name="follower-silent"} == 1
+        expr: (quorate_member_finding{name="follower-silent"} == 1) or (quorate_raft_follower_in_touch == 0 unless on (job, instance) quorate_finding)
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a member does not answer the leader."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a member does not answer the leader."
           action: "Start it, or check its disk and the network; if it is lost for ever, remove it."
 
       - alert: QuorateMemberRefused
-        expr: quorate_finding{name="member-refused"} == 1
+        expr: quorate_member_finding{name="member-refused"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node and another member refuse each other."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: the node and another member refuse each other."
           action: "Do what the refusal says; both nodes log it."
 
       - alert: QuorateMemberUnreachable
-        expr: quorate_finding{name="member-unreachable"} == 1
+        expr: quorate_member_finding{name="member-unreachable"} == 1 unless on (job, member) quorate_raft_follower_in_touch == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a node that does not lead has no connection to another member; elections need one."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a node that does not lead has no connection to another member; elections need one."
           action: "Start that member, or check the network and its peer address."
 
-      - alert: QuorateFollowerLagging
-        expr: quorate_finding{name="follower-lagging"} == 1
+      - alert: QuorateMemberFlapping
+        expr: quorate_member_finding{name="member-flapping"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a member answers, but lacks entries that were committed 15 s ago, or has been catching up from far behind for 5 minutes."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: the leader has lost its connection to a member 5 times in the last 10 minutes."
+          action: "See in that member's log whether it keeps restarting; if not, check the network."
+
+      - alert: QuorateFollowerLagging
+        expr: (quorate_member_finding{name="follower-lagging"} == 1) or (quorate_raft_follower_lag_entries > 10000 unless on (job, instance) quorate_finding)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a member answers, but lacks entries that were committed 15 s ago, or has been catching up from far behind for 5 minutes."
           action: "Check its disk, processor and network; if it receives one snapshot after another, raise --max-raft-state."
 
       - alert: QuorateFollowerSlow
-        expr: quorate_finding{name="follower-slow"} == 1
+        expr: quorate_member_finding{name="follower-slow"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a member takes more than half an election timeout to answer the leader."
+          summary: "{{ $labels.instance }}, about member {{ $labels.member }}: a member takes more than half an election timeout to answer the leader."
           action: "Use a faster connection, or a longer --election-timeout-ms on all nodes."
 
       - alert: QuorateNoSpareVoter
@@ -160,14 +168,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: all members offer a later level than the cluster has."
           action: "When you no longer want a way back, run `quorate member raise-level`."
-
-      - alert: QuorateReadsUnconfirmed
-        expr: quorate_finding{name="reads-unconfirmed"} == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }}: the node knows a leader, but reads through it time out, so it sheds its clients."
-          action: "Check that its messages reach the leader, and its disk and processor."
 
       - alert: QuorateReplicaQuarantined
         expr: quorate_finding{name="replica-quarantined"} == 1
@@ -218,16 +218,16 @@ groups:
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSlowDisk
-        expr: quorate_finding{name="slow-disk"} == 1
-        for: 2m
+        expr: (quorate_finding{name="slow-disk"} == 1) or (histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1 unless on (job, instance) quorate_finding)
+        for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: most of the recent writes to the node's log took over 100 ms, or such writes took a quarter of the last minute."
           action: "Give the data directory a faster disk, or move other programs away from it."
 
       - alert: QuorateDiskFilling
-        expr: quorate_finding{name="disk-filling"} == 1
-        for: 2m
+        expr: (quorate_finding{name="disk-filling"} == 1) or (quorate_disk_free_bytes < 2 * (quorate_snapshot_size_bytes + quorate_log_size_bytes) + 2 ^ 28 unless on (job, instance) quorate_finding)
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the free space is less than twice snapshot and log, plus 256 MiB."
@@ -242,7 +242,7 @@ groups:
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSnapshotFailed
-        expr: quorate_finding{name="snapshot-failed"} == 1
+        expr: (quorate_finding{name="snapshot-failed"} == 1) or (quorate_snapshot_failed == 1 unless on (job, instance) quorate_finding)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -250,8 +250,8 @@ groups:
           action: "Free or add disk space; the node tries again by itself."
 
       - alert: QuorateSnapshotLost
-        expr: quorate_finding{name="snapshot-lost"} == 1
-        for: 1m
+        expr: (quorate_finding{name="snapshot-lost"} == 1) or (quorate_snapshot_lost == 1 unless on (job, instance) quorate_finding)
+        for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node waits for a snapshot from the leader, because it cannot read its own."
@@ -266,8 +266,8 @@ groups:
           action: "Lower it with `CONFIG SET maxmemory`, or give the node more memory."
 
       - alert: QuorateNearMaxmemory
-        expr: quorate_finding{name="near-maxmemory"} == 1
-        for: 2m
+        expr: (quorate_finding{name="near-maxmemory"} == 1) or (quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9 unless on (job, instance) quorate_finding)
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the data takes more than 90 % of `maxmemory`; above it, writes are refused."
@@ -282,16 +282,16 @@ groups:
           action: "Give the node more memory, or remove keys and lower `maxmemory`."
 
       - alert: QuorateLimitReached
-        expr: quorate_finding{name="limit-reached"} == 1
+        expr: increase(quorate_limit_refusals_total[10m]) > 0 and on (job, instance) quorate_finding{name="limit-reached"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node has refused a command at a limit in the last 10 minutes."
+          summary: "{{ $labels.instance }}, about {{ $labels.limit }}: the node has refused a command at a limit in the last 10 minutes."
           action: "Look for a program that is stuck; `quorate explain` names limit, command and client."
 
       - alert: QuorateConnectionsRefused
-        expr: quorate_finding{name="connections-refused"} == 1
-        for: 2m
+        expr: (quorate_finding{name="connections-refused"} == 1) or (increase(quorate_refused_connections_total[10m]) > 0 unless on (job, instance) quorate_finding)
+        for: 0s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the node has refused a client at --max-connections in the last 10 minutes."
@@ -306,8 +306,8 @@ groups:
           action: "Correct the store or its credentials before the log outgrows `--archive-hold`."
 
       - alert: QuorateArchiveBehind
-        expr: quorate_finding{name="archive-behind"} == 1
-        for: 2m
+        expr: (quorate_finding{name="archive-behind"} == 1) or (quorate_archive_lag_seconds > 60 unless on (job, instance) quorate_finding)
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the archive lacks the writes of more than a minute."
@@ -386,11 +386,11 @@ groups:
           action: "Write the present password into `--admin-password-file`, or restart the node with it in `QUORATE_ADMIN_PASSWORD`."
 
       - alert: QuorateCertificateExpiring
-        expr: quorate_finding{name="certificate-expiring"} == 1
-        for: 2m
+        expr: (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 and on (job, instance) quorate_finding{name="certificate-expiring"} == 1) or (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 unless on (job, instance) quorate_finding)
+        for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a certificate or list of revocations that is in use ends soon, and was not renewed."
+          summary: "{{ $labels.instance }}, about {{ $labels.subject }}: a certificate or list of revocations that is in use ends soon, and was not renewed."
           action: "Replace it."
 
       - alert: QuorateCertificateExpired

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from tests.cli import fake_servers
 
+from quorate.node.findings.tracker import FindingTracker
 from quorate.node.status import DiskStatus, LinkStatus
 from quorate.runtime.explanation import explanation
 
@@ -441,6 +442,23 @@ def test_equal_findings_share_a_line_and_the_worst_comes_first():
 
 
 def test_a_cluster_does_not_serve_if_none_of_its_nodes_does():
-    lines, serves = explanation([leader(disk=DiskStatus(log_wait_ms=9000))])
+    hanging, tracker = leader(disk=DiskStatus(log_wait_ms=9000)), FindingTracker()
+    tracker.update(hanging, 0)
+    findings = tracker.update(hanging, 1_000_000)
+    lines, serves = explanation([msgspec.structs.replace(hanging, findings=findings)])
     assert not serves
     assert lines[1].endswith("[disk-hangs]")
+
+
+def test_followers_do_not_repeat_what_the_leader_says_of_a_member():
+    statuses = [leader(in_touch(2), silent(3, silent_ms=9000)), status(2, leader=1, links=CUT)]
+    lines, _ = explanation(statuses)
+    assert [line.split()[-1] for line in lines[1:]] == ["[follower-silent]", "[no-spare-voter]"]
+
+
+def test_a_node_that_sheds_its_clients_is_named_before_it_has_a_finding():
+    replaying = status(2, leader=1, obstacle="unconfirmed", is_replaying=True, findings=())
+    assert explanation([leader(in_touch(2), in_touch(3)), replaying]) == (
+        ["node 1 leads term 5", "node 2 sends its clients away until it has caught up"],
+        True,
+    )

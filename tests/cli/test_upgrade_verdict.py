@@ -9,7 +9,7 @@ from tests.node.cluster import Cluster as Nodes
 from quorate.cli.errors import CommandFailure
 from quorate.cli.survey import Survey
 from quorate.cli.upgrade_verdict import Release, judge
-from quorate.node.status import DiskStatus, FindingStatus, LinkStatus, SnapshotProgress
+from quorate.node.status import FindingStatus, LinkStatus, SnapshotProgress
 from quorate.wire.announcement import LEVELS, Levels
 
 RELEASE = Release("0.1.0", Levels(1, 6))
@@ -279,14 +279,12 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
 
     write_and_survey()
     leader.disk.is_stalled = True
-    earlier, later = write_and_survey(), write_and_survey()
-    assert client.take_replies() == [b"OK"] * 3
-    verdict = judge(earlier, later, Release("1.2.3", LEVELS), follower.me)
-    (obstacle,) = verdict.obstacles
-    assert obstacle.startswith(f"critical: node {leader.me}: its disk has not synced")
-    unreported = Survey([replace(each, disk=DiskStatus()) for each in later.statuses], {})
-    verdict = judge(earlier, unreported, Release("1.2.3", LEVELS), follower.me)
+    surveys = [write_and_survey() for _ in range(7)]
+    assert client.take_replies() == [b"OK"] * 8
+    verdict = judge(*surveys[:2], Release("1.2.3", LEVELS), follower.me)
     assert verdict.obstacles == [f"node {leader.me} is waiting for its disk"]
+    (obstacle,) = judge(*surveys[-2:], Release("1.2.3", LEVELS), follower.me).obstacles
+    assert obstacle.startswith(f"critical: node {leader.me}: its disk has not synced")
 
     nodes.crash(follower)
     write_and_survey()

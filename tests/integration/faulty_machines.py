@@ -6,6 +6,7 @@ import threading
 
 from tests.integration.cluster import PATIENT_FOLLOWERS, Connection
 from tests.integration.findings import Observer
+from tests.integration.impatient import impatient
 from tests.integration.machines import Machines
 
 from quorate.clerk.addresses import parse_address
@@ -13,7 +14,6 @@ from quorate.runtime.cluster_file import LocalMember
 from quorate.runtime.local_ports import LOOPBACK, free_ports
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
 from quorate.testing.torture.proxies import Proxies
-from quorate.testing.torture.server import PROGRAM
 
 
 def observe(machine):
@@ -29,7 +29,7 @@ def set_disk(machine, **faults):
 
 
 class FaultyMachines(Machines):
-    """Three nodes behind proxies.
+    """Three `impatient` nodes behind proxies.
 
     Attributes:
         http: the address of each node's HTTP port.
@@ -37,7 +37,8 @@ class FaultyMachines(Machines):
 
     def __init__(self, directory, *options):
         self._table = directory / "proxies.json"
-        super().__init__(directory, (*PROGRAM, str(self._table)), (*PATIENT_FOLLOWERS, *options))
+        program = (*impatient("quorate.testing.torture.server"), str(self._table))
+        super().__init__(directory, program, (*PATIENT_FOLLOWERS, *options))
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._proxies = None

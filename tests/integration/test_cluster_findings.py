@@ -9,6 +9,7 @@ import redis
 from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.eventually import HANG_S, eventually
 from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
+from tests.integration.impatient import impatient
 from tests.integration.machines import Machines
 
 from quorate.testing.torture.proxies import Proxy
@@ -35,7 +36,7 @@ def test_lines_that_are_slow_or_cut(tmp_path):
 
         wait_until_well(leader)
 
-        # The disk was quick, so the sync hangs on the event loop, and only the leader can tell.
+        # The disk was quick, so the sync hangs on the event loop, and the node can only log it.
         with connect(leader) as client:
 
             def is_silent():
@@ -49,25 +50,30 @@ def test_lines_that_are_slow_or_cut(tmp_path):
             eventually(is_silent, "the node hangs")
         assert "its disk does not hang" in observe(leader).sees("follower-silent")
         observe(leader).sees("no-spare-voter")
+        eventually(lambda: "finding disk-hangs: " in one.log, "the node logs the hang")
         set_disk(one)
+        observe(one).sees_end("disk-hangs")
         observe(leader).sees_end("follower-silent")
         observe(leader).sees_end("no-spare-voter")
         wait_until_well(leader)
 
+        def count_losses():
+            return next(link.losses for link in leader.status().links if link.to == one.node)
 
-def test_a_node_whose_messages_are_lost(tmp_path):
-    with FaultyMachines(tmp_path) as machines:
-        leader, unheard, _ = machines.start()
-        machines.change_line(unheard, leader, Proxy.block)
-        with connect(unheard) as client:
-            client.send(b"GET k\r\n")
-            observe(unheard).sees("reads-stalled")
-        machines.change_line(unheard, leader, Proxy.reset)
-        observe(unheard).sees_end("reads-stalled")
+        while (losses := count_losses()) < 5:
+            eventually(lambda: all(link.is_up for link in leader.status().links), "it is back")
+            machines.change_line(leader, one, Proxy.disconnect)
+            eventually(lambda: count_losses() > losses, "the connection is lost")
+        observe(leader).sees("member-flapping")
+        with connect(leader) as client:
+            metrics = client.call("QUORATE.METRICS").decode()
+        assert f'member_finding{{name="member-flapping",member="{one.node}"}} 1' in metrics
+        machines.remove(one)
+        observe(leader).sees_end("member-flapping")
 
 
 def test_nodes_that_are_lost_or_move(tmp_path):
-    with Machines(tmp_path) as machines:
+    with Machines(tmp_path, impatient()) as machines:
         one, two, three = machines.found(3)
         three.kill()
         assert "nothing is wrong" not in observe(one).run("explain").stdout
@@ -131,3 +137,4 @@ def test_ordinary_life_raises_no_alarm(tmp_path):
                 wait_until_well(node)
         for node in nodes:
             assert " finding " not in node.log
+            assert all(link.losses <= 1 for link in node.status().links)

@@ -30,6 +30,8 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
             eventually(lambda: client.call("INCR", "n") and "slow-disk" in sick.log, "it is slow")
             observe(sick).sees("slow-disk")
             assert port.request("OPTIONS", "/readyz").status == 200
+            set_disk(sick, sync_delay_s=0.02)
+            observe(sick).sees_end("slow-disk", meanwhile=lambda: client.call("INCR", "n"))
 
             set_disk(sick, sync_delay_s=HANG_S)
             client.call("INCR", "n")
@@ -39,7 +41,6 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
             assert [port.request(m, "/readyz").status for m in ("HEAD", "OPTIONS")] == [503, 503]
             assert "[disk-hangs]" in check_upgrade(other).stderr
             assert "[disk-hangs]" in observe(sick).run("status").stdout
-            observe(sick).sees("snapshot-hangs")
             observe(leader).sees("follower-lagging")
             assert "only 2 of the 3 voters keep up" in observe(leader).sees("no-spare-voter")
             assert observe(leader).run("explain").returncode == 0
@@ -48,6 +49,7 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
             client.call("INCR", "n")
             observe(leader).sees("writes-stalled")
             assert observe(leader).run("explain").returncode == 1
+            observe(sick).sees("snapshot-hangs")
 
             set_disk(other)
             set_disk(sick)
@@ -55,7 +57,6 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
             observe(leader).sees_end("follower-lagging")
             observe(sick).sees_end("disk-hangs")
             observe(sick).sees_end("snapshot-hangs")
-            observe(sick).sees_end("slow-disk", meanwhile=lambda: client.call("INCR", "n"))
         port.wait_for("/readyz", "ready")
         assert check_upgrade(other).returncode == 0
 

@@ -132,8 +132,8 @@ def test_a_follower_that_is_not_heard_sheds_its_clients(new_network):
         return follower.run(sys.executable, "-c", f"{script}; print(r.role()[0])").stdout
 
     observer.run("shell", text="GET k\n")
-    observer.sees("reads-unconfirmed")
+    observer.sees("reads-stalled")
     assert "slave" in role()
     follower.configure(f"ip rule del {rule}")
-    observer.sees_end("reads-unconfirmed")
+    observer.sees_end("reads-stalled")
     assert "master" in role()

@@ -52,14 +52,31 @@ CASES = {
     "QuorateProcessorBusy": of("process_cpu_seconds_total", growing(58), growing(40)),
 }
 """For each alert: series with a sample a minute at whose end it fires, then some without it."""
+REPORTS = {'quorate_finding{name="disk-hangs"}': steady(0)}
+"""Shows that a node is of a release with findings."""
+UNREACHABLE = {'quorate_member_finding{name="member-unreachable",member="3"}': steady(1)}
+NO_LEADER = {"quorate_raft_has_leader": steady(0)}
 FINDING_CASES = {
-    "QuorateNoLeader": [
-        *of('quorate_finding{name="no-leader"}', steady(1), steady(0), at_the_end(0, 1)),
+    "QuorateDiskHangs": [
+        *of('quorate_finding{name="disk-hangs"}', steady(1), steady(0), at_the_end(0, 1)),
         {'quorate_finding{name="slow-disk"}': steady(1)},
     ],
-    "QuorateSlowDisk": of('quorate_finding{name="slow-disk"}', steady(1), at_the_end(0, 1, 2)),
+    "QuorateSlowDisk": of('quorate_finding{name="slow-disk"}', steady(1), at_the_end(0, 1, 5)),
+    "QuorateNoLeader": [NO_LEADER, NO_LEADER | REPORTS],
+    "QuorateMemberUnreachable": [
+        UNREACHABLE | {'quorate_raft_follower_in_touch{member="3"}': steady(1)},
+        UNREACHABLE | {'quorate_raft_follower_in_touch{member="3"}': steady(0)},
+    ],
+    'QuorateFollowerSilent member="3"': [
+        {'quorate_member_finding{name="follower-silent",member="3"}': steady(1)} | REPORTS,
+        {'quorate_member_finding{name="follower-silent",member="2"}': steady(1)} | REPORTS,
+    ],
+    'QuorateLimitReached limit="work"': [
+        {'quorate_limit_refusals_total{limit="work"}': growing(1)} | finding
+        for finding in of('quorate_finding{name="limit-reached"}', steady(1), steady(0))
+    ],
 }
-"""The rules of the other findings differ from these only in their names."""
+"""One of each form of rule; some with a label that the alert has to have."""
 RELEASED_FINDINGS = """NoLeader FollowerSilent FollowerLagging LimitReached SlowDisk DiskFilling
 SnapshotFailed SnapshotLost ArchiveBehind NearMaxmemory ConnectionsRefused CertificateExpiring"""
 
@@ -79,7 +96,8 @@ def test_configuration_and_rules_are_valid():
 def test_alert_fires_only_when_it_should(alert, tmp_path):
     cases = (CASES | FINDING_CASES)[alert]
     assert len(cases) > 1
-    firing = f'ALERTS{{alertname="{alert}",alertstate="firing"}}'
+    name, _, label = alert.partition(" ")
+    firing = f'ALERTS{{alertname="{name}",alertstate="firing",{label}}}'
     tests = [
         {
             "name": f"case {number}",

@@ -133,6 +133,7 @@ def test_the_status_of_each_node(cluster):
             "is_transferring": False,
             "links": [
                 {"to": to, "is_up": False, "is_refused": False, "trouble": "it was not made yet"}
+                | {"losses": 0}
                 for to in (1, 2, 3)
                 if to != server.me
             ],

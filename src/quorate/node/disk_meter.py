@@ -37,6 +37,11 @@ class DiskMeter:
         self._size = 0
         self._slow: deque[_SlowWrite] = deque(maxlen=WINDOW_US // SLOW_WRITE_US)
 
+    @property
+    def write_began_at(self) -> int | None:
+        """When the present write began; None if there is none. Any thread may read it."""
+        return self._began_at
+
     def begin_write(self, size: int, now: int) -> None:
         """Notes the beginning of a write whose entries have this number of bytes."""
         self._began_at, self._size = now, size

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from quorate.node.exposition import Samples, family_lines
 from quorate.node.findings.catalogue import FINDINGS
+from quorate.node.findings.cluster import member_of
 from quorate.node.meter import Meter
 from quorate.node.overview import NodeView
 from quorate.node.status import MemberStatus, NodeInfo, NodeStatus, Statistics
@@ -81,11 +82,21 @@ def _findings(status: NodeStatus) -> Samples:
     return {(each.name, each.severity): each.name in present for each in FINDINGS}
 
 
+def _member_findings(status: NodeStatus) -> Samples:
+    about = ((each.name, member_of(each)) for each in status.findings or ())
+    return {(name, member): 1 for name, member in about if member is not None}
+
+
 METRICS = (
     Metric(
         "quorate_finding{name,severity}",
         "1 while this node reports that finding, else 0.",
         lambda node: _findings(node.status),
+    ),
+    Metric(
+        "quorate_member_finding{name,member}",
+        "1 while this node reports that finding about another member, else missing.",
+        lambda node: _member_findings(node.status),
     ),
     # ------------------------------------------------------------------ commands and clients
     Metric(

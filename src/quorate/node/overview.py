@@ -13,14 +13,13 @@ from quorate.node.comparison.comparer import Comparer
 from quorate.node.disk_meter import DiskMeter
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.levels import ClusterLevel
+from quorate.node.link_states import LinkStates
 from quorate.node.orders import OrderStamps
 from quorate.node.refusals import Refusals
 from quorate.node.serving.healing import Healing
 from quorate.node.status import (
-    LINK_NOT_MADE,
     ArchiveStatus,
     FileProblem,
-    LinkStatus,
     MemberStatus,
     NodeInfo,
     NodeStatus,
@@ -107,18 +106,19 @@ class Overview:
         self._raft = replica.raft
         self._index_at_start = replica.raft.last_index
         self._election_timeout_us = election_timeout_us
-        self._links: dict[NodeId, LinkStatus] = {}
+        self._links = LinkStates()
 
     def link_made(self, peer: NodeId) -> None:
         """Notes a connection over which this node sends to another one."""
-        self._links[peer] = LinkStatus(peer, is_up=True, is_refused=False, trouble="")
+        self._links.note_made(peer)
 
     def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
         """Notes why there is no such connection."""
         if self._raft.configuration.member(peer) is None:
-            self._links.pop(peer, None)  # the number of other nodes has no bound
+            self._links.forget(peer)  # the number of other nodes has no bound
             return
-        self._links[peer] = LinkStatus(peer, is_up=False, is_refused=is_refused, trouble=trouble)
+        now = self.info.read_monotonic_us()
+        self._links.note_failure(peer, trouble, now, is_refused=is_refused)
 
     # ------------------------------------------------------------------ addresses
 
@@ -221,7 +221,11 @@ class Overview:
             configuration_is_committed=raft.configuration_is_committed,
             is_transferring=raft.is_transferring,
             order_stamp=self.stamps.issue(),
-            links=self._link_statuses(),
+            links=tuple(
+                self._links.describe(member.id, now)
+                for member in raft.configuration.members
+                if member.id != raft.me
+            ),
             client_address=info.client_address,
             peer_address=info.peer_address,
             cluster_id=info.cluster_id,
@@ -283,14 +287,6 @@ class Overview:
             )
             for member in configuration.members
             for follower in (followers.get(member.id),)
-        )
-
-    def _link_statuses(self) -> tuple[LinkStatus, ...]:
-        return tuple(
-            self._links.get(member.id)
-            or LinkStatus(member.id, is_up=False, is_refused=False, trouble=LINK_NOT_MADE)
-            for member in self._raft.configuration.members
-            if member.id != self._raft.me
         )
 
     def _snapshot_age_ms(self) -> int | None:

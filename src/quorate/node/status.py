@@ -75,12 +75,14 @@ class LinkStatus(msgspec.Struct, frozen=True):
         is_refused: there is none because one of the two does not talk to the other.
         trouble: why there is none, as far as that is known, and if it is refused, what to do; empty
             if there is one.
+        losses: how often a connection was lost in the last 10 minutes.
     """
 
     to: int
     is_up: bool
     is_refused: bool
     trouble: str
+    losses: int = 0
 
 
 class CertificateStatus(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
 from quorate.node.findings.catalogue import findings_of
-from quorate.node.findings.cluster import is_connection_refused
+from quorate.node.findings.cluster import is_connection_refused, member_subject
 from quorate.node.findings.summary import summarize
 from quorate.node.status import FindingStatus, MemberStatus, NodeStatus
 from quorate.runtime.ask import leader_among
@@ -67,6 +67,11 @@ def explanation(
         lines = _describe_outage(newest, members, non_members, leader, troubles)
         lines += [each.line for each in found]
         return [*lines, *_unreachable_from_here(newest, troubles, answering)], False
+    lines += [
+        f"node {status.id} sends its clients away until it has caught up"
+        for status in members
+        if status.obstacle == "unconfirmed" and _can_serve(status)  # else a finding says why
+    ]
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, troubles, running)
     if len(lines) == 1 and follower is None:
@@ -75,10 +80,16 @@ def explanation(
 
 
 def _findings_beside(leader: NodeStatus | None, status: NodeStatus) -> list[FindingStatus]:
-    """A node that answers the leader has given its status just before an election ended."""
+    """Returns a node's findings, except those that the leader's status outdates or repeats."""
     members = leader.members if leader else ()
-    follows = any(member.id == status.id and member.is_in_touch for member in members)
-    return [each for each in findings_of(status) if not (follows and each.name == "no-leader")]
+    needless = {
+        ("member-unreachable", member_subject(member.id))
+        for member in members
+        if member.is_in_touch is False
+    }
+    if any(member.id == status.id and member.is_in_touch for member in members):
+        needless.add(("no-leader", ""))  # it gave its status just before an election ended
+    return [each for each in findings_of(status) if (each.name, each.subject) not in needless]
 
 
 def _has_stalled(leader: NodeStatus) -> bool:

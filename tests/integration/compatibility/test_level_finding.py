@@ -2,7 +2,7 @@
 
 import pytest
 from tests.integration.faulty_machines import connect, observe
-from tests.integration.machines import QUORATE
+from tests.integration.impatient import impatient
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -13,7 +13,7 @@ def test_level_not_raised(cluster):
         client.call("SET", "k", "v")
     assert "nothing is wrong" in observe(node).run("explain").stdout
     node.stop()
-    node.program = QUORATE
+    node.program = impatient()
     node.start()
     cluster.wait_until_serving([node])
     observe(node).sees("level-not-raised")

@@ -2,12 +2,14 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.node.cluster import SECOND
+from tests.node.cluster import SECOND, Cluster
 from tests.node.findings.test_tracker import leader_status, names
 
 from quorate.node.disk_meter import WINDOW_US, DiskMeter
 from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.tracker import FindingTracker
+from quorate.node.status import DiskStatus
 
 MIB = 2**20
 
@@ -38,6 +40,8 @@ DOWN, LEARNER = {"is_in_touch": False}, {"votes": False}
         (3, [LEARNER], "quorate member promote"),
         (3, [LEARNER | {"is_promoting": True}], None),
         (3, [DOWN], "stop no other node"),
+        (4, [], None),
+        (4, [LEARNER | {"is_promoting": True}, DOWN], "stop no other node"),
         (4, [LEARNER | DOWN], None),
         (4, [DOWN], "stop no other node"),
         (5, [DOWN], None),
@@ -91,3 +95,46 @@ def test_slow_disks(durations_ms, size, is_slow):
     status = leader_status()
     assert lasting(replace(status, disk=meter.describe(None, now))) == ["slow-disk"] * is_slow
     assert lasting(replace(status, disk=meter.describe(None, now + WINDOW_US))) == []
+
+
+def test_one_slow_sync_is_no_hang():
+    """After 2 s, `/readyz` failed and said that the write had taken 5 s."""
+    status = leader_status()
+    assert findings_of(replace(status, disk=DiskStatus(log_wait_ms=3000))) == ()
+    assert lasting(replace(status, disk=DiskStatus(log_wait_ms=5000))) == ["disk-hangs"]
+
+
+def shedding_follower(**changes):
+    return replace(leader_status(3), role="follower", obstacle="unconfirmed", **changes)
+
+
+def test_a_node_that_sheds_its_clients_has_one_finding():
+    assert lasting(shedding_follower()) == ["reads-stalled"]
+    assert lasting(shedding_follower(leader=None)) == ["no-leader"]
+    assert lasting(shedding_follower(snapshot_is_lost=True)) == ["snapshot-lost"]
+    assert findings_of(shedding_follower()) == (), "its leader may be just back"
+
+
+@pytest.mark.parametrize("changes", [{"is_replaying": True}, {"last_applied": 0}, {"members": ()}])
+def test_a_node_that_catches_up_is_a_finding_only_if_that_does_not_end(changes):
+    assert lasting(shedding_follower(**changes)) == []
+    assert lasting(shedding_follower(**changes), CATCH_UP_S) == ["reads-stalled"]
+
+
+def test_a_member_that_keeps_crashing_and_returns_at_once():
+    cluster = Cluster(3)
+    cluster.run_until_led()
+    node = cluster.leader.node
+    peer = node.status().links[0].to
+
+    def restart():
+        node.overview.link_made(peer)
+        for _attempt in range(10):
+            node.overview.link_failed(peer, "Connection refused", is_refused=False)
+        node.overview.link_made(peer)
+        cluster.run(SECOND)
+        return names(node.status().findings)
+
+    assert [restart() for _ in range(6)] == [[]] * 4 + [["member-flapping"]] * 2
+    cluster.run(600 * SECOND)
+    assert restart() == []

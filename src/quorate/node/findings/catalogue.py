@@ -7,14 +7,19 @@ from quorate.node.findings.disk import DISK
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.replicas import REPLICAS
-from quorate.node.findings.serving import SERVING
 from quorate.node.status import FindingStatus, NodeStatus
 
-FINDINGS = tuple(
-    finding
-    for family in (CLUSTER, SERVING, REPLICAS, DATE, DISK, LIMITS, ARCHIVE, FILES)
-    for finding in family.findings
-)
+FAMILIES = {
+    "Leader and members": CLUSTER,
+    "Replicas": REPLICAS,
+    "Date": DATE,
+    "Disk": DISK,
+    "Limits": LIMITS,
+    "Archive": ARCHIVE,
+    "Files and secrets": FILES,
+}
+"""By their headings in the manual."""
+FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.findings)
 
 
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:

@@ -1,11 +1,12 @@
 """Findings about leader, members and level."""
 
+import re
 from collections.abc import Iterator
 
 from quorate.node.durations import format_duration
 from quorate.node.findings.definition import Family, Occurrence, Progress
 from quorate.node.own_addresses import change_to_tell, is_hidden_from_peers, unreachable_reason
-from quorate.node.status import LINK_NOT_MADE, LinkStatus, MemberStatus, NodeStatus
+from quorate.node.status import LINK_NOT_MADE, FindingStatus, LinkStatus, MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB
 
 CLUSTER = Family()
@@ -16,6 +17,8 @@ CATCH_UP_S = 300
 """How long a member may take for a snapshot and the log behind it."""
 _ELECTION_TIMEOUTS = 6
 """Three rounds of an election take no longer."""
+_FLAPPING_LOSSES = 5
+"""An upgrade or a change to TLS needs fewer restarts."""
 _FOUNDING_ENTRIES = 2
 """A new cluster sets its level with the last of these."""
 
@@ -23,6 +26,12 @@ _FOUNDING_ENTRIES = 2
 def member_subject(node: int) -> str:
     """Returns the subject of a finding about another member."""
     return f"node {node}"
+
+
+def member_of(finding: FindingStatus) -> int | None:
+    """Returns the other member that a finding is about, if there is one."""
+    found = re.search(r"\bnode (\d+)$", finding.subject)
+    return int(found[1]) if found else None
 
 
 def is_connection_refused(trouble: str) -> bool:
@@ -40,9 +49,13 @@ def _followers(status: NodeStatus) -> list[MemberStatus]:
     return [member for member in status.members if member.id != status.id]
 
 
+def _is_member(status: NodeStatus) -> bool:
+    return any(member.id == status.id for member in status.members)
+
+
 def _misses_leader(status: NodeStatus) -> bool:
     """A node that is no member waits to be added, or was removed."""
-    return status.leader is None and any(member.id == status.id for member in status.members)
+    return status.leader is None and _is_member(status)
 
 
 # --------------------------------------------------------------------- the leader
@@ -68,16 +81,19 @@ def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
     "reads-stalled",
     "critical",
     cause="the node hears a leader, but cannot complete a read, and sends its clients away",
-    action="check the network from the node to the leader, and that its processor keeps up",
-    delay_s=RESTART_S,
-    is_evident=True,
+    action="check the network from the node to the leader, and that its disk and processor keep up",
+    delay_s=5,  # a leader that is just back confirms the read a moment later
     prevents_serving=True,
     prevents_failover=True,
 )
 def _reads_stalled(status: NodeStatus) -> Iterator[Occurrence]:
     is_loading = status.snapshot_is_lost or status.snapshot_receiving or status.snapshot_restoring
-    has_excuse = status.leader is None or is_loading or status.is_replaying
-    if status.obstacle == "unconfirmed" and not has_excuse:
+    if status.obstacle != "unconfirmed" or status.leader is None or is_loading:
+        return
+    if status.is_replaying or status.last_applied < status.commit_index or not _is_member(status):
+        cause = "it does not catch up with the leader, so it sends its clients away"
+        yield Occurrence(cause, "catch-up", delay_s=CATCH_UP_S)
+    else:
         yield Occurrence("it hears a leader, but no read completes, so it sends its clients away")
 
 
@@ -161,6 +177,21 @@ def _member_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 @CLUSTER.finding(
+    "member-flapping",
+    "warning",
+    cause="the leader has lost its connection to a member 5 times in the last 10 minutes",
+    action="see in that member's log whether it keeps restarting; if not, check the network",
+)
+def _member_flapping(status: NodeStatus) -> Iterator[Occurrence]:
+    for link in status.links:
+        if status.role == "leader" and link.losses >= _FLAPPING_LOSSES:
+            yield Occurrence(
+                f"it has lost its connection to node {link.to} {link.losses} times in 10 minutes",
+                member_subject(link.to),
+            )
+
+
+@CLUSTER.finding(
     "follower-lagging",
     "warning",
     cause="a member answers, but lacks entries that were committed 15 s ago, or has been catching "
@@ -176,11 +207,11 @@ def _follower_lagging(status: NodeStatus) -> Iterator[Occurrence]:
             continue
         cause = f"{_name(member)} does not keep up: it has stored entry {stored}"
         cause += f" of {status.commit_index}"
+        subject = member_subject(member.id)
         if member.is_far_behind or status.is_moving_large_message:
-            yield Occurrence(cause, f"catch-up of node {member.id}", delay_s=CATCH_UP_S)
+            yield Occurrence(cause, f"catch-up of {subject}", delay_s=CATCH_UP_S)
         else:
-            progress = Progress(stored, status.commit_index)
-            yield Occurrence(cause, member_subject(member.id), progress=progress)
+            yield Occurrence(cause, subject, progress=Progress(stored, status.commit_index))
 
 
 @CLUSTER.finding(
@@ -211,13 +242,15 @@ def _follower_slow(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _no_spare_voter(status: NodeStatus) -> Iterator[Occurrence]:
     followers = _followers(status)
-    if not followers or any(each.is_promoting and each.is_in_touch for each in followers):
+    if not followers:
         return
     voters = [member for member in status.members if member.votes]
     needed = len(voters) // 2 + 1
     stored = sorted(_stored_by(voters, status), reverse=True)
     stops = "the cluster stops if one more voter fails"
     if len(voters) == needed:
+        if any(each.is_promoting and each.is_in_touch for each in followers):
+            return
         learners = [member.id for member in followers if not member.votes]
         yield Occurrence(
             f"the cluster has only {'one voter' if needed == 1 else 'two voters'}, and stops if "

@@ -1,6 +1,7 @@
 """Findings about a node's disk and snapshots.
 
-A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`.
+A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`,
+and `runtime.finding_log` logs `disk-hangs` from a thread.
 """
 
 from collections.abc import Iterator
@@ -13,7 +14,9 @@ from quorate.wire.resp_limits import MIB
 
 DISK = Family()
 
-_HANG_MS = 2000
+HANG_S = 5
+_CONFIRM_S = 1
+"""A process that was stopped has yet to see that the disk has finished."""
 _SNAPSHOT_HANG_MS = 10_000
 """One step of a snapshot may write the longest value, or remove a large file."""
 _LEAST_SLOW_WRITES = 3
@@ -29,15 +32,15 @@ _RESERVE_BYTES = 256 * MIB
     "critical",
     cause="a write to the node's log has not ended for 5 s",
     action="check the disk and the kernel's log; if the disk is lost, replace the node",
-    delay_s=3,
-    is_evident=True,
+    delay_s=_CONFIRM_S,
     prevents_serving=True,
     prevents_restart=True,
     prevents_failover=True,
 )
 def _disk_hangs(status: NodeStatus) -> Iterator[Occurrence]:
     disk = status.disk
-    if disk.log_wait_ms >= _HANG_MS + disk.log_wait_bytes // SLOWEST_DISK_BYTES_PER_US // 1000:
+    transfer_ms = disk.log_wait_bytes // SLOWEST_DISK_BYTES_PER_US // 1000
+    if disk.log_wait_ms - transfer_ms >= (HANG_S - _CONFIRM_S) * 1000:
         yield Occurrence(f"its disk has not synced the log for {format_duration(disk.log_wait_ms)}")
 
 
@@ -79,7 +82,7 @@ def _disk_filling(status: NodeStatus) -> Iterator[Occurrence]:
     "critical",
     cause="the disk has not finished a step of a snapshot for 10 s, and the log grows",
     action="check the disk and the kernel's log; if the disk is lost, replace the node",
-    delay_s=1,  # a process that was stopped has yet to see that the step has ended
+    delay_s=_CONFIRM_S,
     prevents_restart=True,
     prevents_failover=True,
 )

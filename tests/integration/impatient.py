@@ -1,0 +1,34 @@
+"""Runs a module of Quorate in which findings do not wait as long as a restart may take.
+
+    python impatient.py MODULE serve ...
+
+The real delays are tested in memory, and by `test_ordinary_life_raises_no_alarm`.
+"""
+
+import runpy
+import sys
+
+from quorate.node.findings.cluster import CATCH_UP_S
+from quorate.node.findings.definition import Finding
+
+DELAY_S = 3
+
+
+def impatient(module="quorate.cli"):
+    """Returns a replacement for the `quorate` command."""
+    return (sys.executable, "-P", __file__, module)
+
+
+def main():
+    real = Finding.delay_of
+
+    def delay_of(finding, occurrence):
+        delay_s = real(finding, occurrence)
+        return min(delay_s, DELAY_S) if delay_s < CATCH_UP_S else delay_s
+
+    Finding.delay_of = delay_of
+    runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    main()
