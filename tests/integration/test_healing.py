@@ -95,6 +95,20 @@ def test_healing_goes_on_after_an_interruption(machines):
     assert call(leader, "GET", "k") == b"v"
 
 
+def test_a_learner_stays_one_after_an_interruption(machines):
+    (voter,), learner = machines.found(1), machines.new(2)
+    learner.start(f"--join={voter.client}")
+    machines.wait_until_up(learner)
+    machines.member("add", learner.client, "--learner", servers=[voter])
+    quarantine(machines, learner)
+    healed = machines.run_member("heal", learner.node)
+    assert healed.stdout.startswith("node 2 is a learner again")
+    assert healed.stderr.endswith(" --learner\n")
+    quarantine(machines, learner)
+    machines.member("remove", learner.node)
+    assert machines.member("heal", learner.node, "--learner").startswith("node 2 is a learner")
+
+
 def test_recover_warns_and_makes_a_cluster_that_serves(machines):
     (sick,) = machines.found(1)
     assert call(sick, "SET", "k", "v") == b"OK"

@@ -121,7 +121,7 @@ class Client:
     """One connection, as the bytes at its far end."""
 
     def __init__(self, server, address=""):
-        self.id = server.node.gateway.open_connection((address, ""))
+        self.id = server.node.gateway.open_connection((address, ""), server.now)
         self.server = server
         self.is_closed = False
         self.unread = deque()
@@ -605,11 +605,11 @@ class Cluster:
                 self.cut |= {(one, other), (other, one)}
 
     def run_until_shed(self, server):
-        """Lets a server find out that it cannot serve. Connections made later stay open."""
+        """Lets a server find out that it cannot serve. Later connections stay for a while."""
         server.connect().send("GET", "no such key")
         for _ in range(200):
             self.run(SECOND // 20)
-            if server.node.overview.obstacle:
+            if server.node.overview.serving.obstacle:
                 return
         raise AssertionError("it serves")
 

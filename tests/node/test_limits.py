@@ -503,6 +503,7 @@ def test_preferred_client_is_excused(command):
     server = cluster.followers[0]
     for other in cluster.up:
         cluster.isolate(other.me)
+    cluster.run_until_shed(server)
     client = server.connect()
     client.send_raw(command + LARGE_SET[:2_000])
     client.send_raw(LARGE_SET[2_000:])
@@ -755,11 +756,11 @@ def test_failed_requests_leave_nothing(cluster, words):
     # An outage may last for hours, and clients keep retrying.
     server = without_leader(cluster)
     cluster.run_until_shed(server)
-    client = server.connect()
     value = "v" * 10_000
 
     def try_often(times):
         for _ in range(times):
+            client = server.connect()
             for _ in range(10):
                 client.send(*words, value)
             cluster.run(4 * SECOND)

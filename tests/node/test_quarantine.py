@@ -5,6 +5,7 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.raft.messages import AppendEntriesAnswer, ForwardAnswer, InstallSnapshot
 from quorate.replica.settings import SnapshotSettings
+from quorate.wire.announcement import COMPARISON
 
 CAUSE = "its data differs"
 
@@ -143,9 +144,26 @@ def test_the_cluster_goes_on_if_only_its_log_has_a_committed_write(seed):
     assert cluster.leader is other
 
 
+def test_the_cluster_goes_on_if_the_other_voter_does_not_know_that_it_votes():
+    cluster = Cluster(2)
+    leader = cluster.run_until_led()
+    (server,), new = cluster.followers, cluster.add(3)
+    quarantine(server)
+    cluster.loses = lambda packet: packet.to == 3 and leader.node.raft.configuration.is_voter(3)
+    ask(cluster, leader, "QUORATE.MEMBER", "ADD", 3, "peer:3", "client:3", "data-3")
+    cluster.run(SECOND)
+    assert server.node.raft.configuration.is_voter(new.me)
+    assert not new.node.raft.configuration.is_voter(new.me)
+    cluster.crash(leader)
+    cluster.heal()
+    cluster.loses = lambda _: False
+    cluster.run(3 * SECOND)
+    assert ask(cluster, new, "INCR", "n") == 1
+
+
 @pytest.mark.parametrize("second", range(4))
 def test_two_of_five_do_not_hand_over_to_each_other_for_ever(second):
-    cluster = Cluster(5)
+    cluster = Cluster(5, features=(COMPARISON,))
     first = cluster.run_until_led()
     cluster.run(SECOND)
     both = (first, cluster.followers[second])
@@ -155,14 +173,29 @@ def test_two_of_five_do_not_hand_over_to_each_other_for_ever(second):
     assert cluster.leader not in both
 
 
-def test_a_leader_that_stops_finds_the_other_successor(cluster):
-    leader, (server, other) = cluster.leader, cluster.followers
+@pytest.mark.parametrize("which", range(2))
+def test_a_leader_that_stops_hands_over_to_the_other_voter(which):
+    cluster = Cluster(features=(COMPARISON,))
+    leader = cluster.run_until_led()
+    server, other = cluster.followers[which], cluster.followers[1 - which]
     quarantine(server)
-    for _ in range(2):
-        leader.node.transfer_leadership(cluster.now)
-        leader.has_input = True
-        cluster.run(SECOND)
+    cluster.run(SECOND // 2)
+    leader.node.transfer_leadership(cluster.now)
+    leader.has_input = True
+    cluster.settle()
     assert cluster.leader is other
+
+
+def test_a_full_disk_still_gets_the_mark(cluster):
+    server = cluster.followers[0]
+    cluster.run(SECOND)
+    server.disk.files.limit_capacity(server.disk.used)
+    quarantine(server)
+    cluster.settle()
+    cluster.crash(server)
+    server.disk.files.limit_capacity(None)
+    cluster.restart(server)
+    assert server.node.status().quarantine is not None
 
 
 def test_it_sends_no_snapshot_even_if_the_cluster_has_to_wait():

@@ -1,15 +1,17 @@
-"""A node that cannot serve says so in Redis's terms, and closes its clients' connections once.
+"""A node that cannot serve says so in Redis's terms, and closes its clients' connections.
 
 Sentinel clients stayed with a cut-off node for as long as the partition lasted, beside two nodes
 that served.
 """
+
+from collections import deque
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.test_quarantine import ask, codes, quarantine
 
 from quorate.node.limits import NodeLimits
-from quorate.raft.messages import InstallSnapshot
+from quorate.raft.messages import InstallSnapshot, ReadIndex
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
@@ -43,7 +45,7 @@ def pick(cluster, role):
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_cut_off_node_sheds_once_and_comes_back(cluster, role):
+def test_a_cut_off_node_sheds_and_comes_back(cluster, role):
     server = pick(cluster, role)
     idle = used_connection(cluster, server)
     watcher = used_connection(cluster, server, "QUORATE.STATUS")
@@ -208,3 +210,94 @@ def test_quorates_own_clients_get_no_loading(loading, greeting):
     client.send("GET", "k")
     cluster.run(4 * SECOND)
     assert codes(client) == ["UNAVAILABLE"]
+
+
+@pytest.mark.parametrize("obstacle", ["quarantined", "removed", "unconfirmed"])
+def test_a_client_that_comes_late_is_shed_too(cluster, obstacle):
+    """A balancer notices later than the client reconnects, and sends it to the same node."""
+    server = cluster.followers[0]
+    if obstacle == "quarantined":
+        quarantine(server)
+    elif obstacle == "removed":
+        server.node.removed()
+    else:
+        cluster.isolate(server.me)
+    cluster.run_until_shed(server)
+    client, checker, began = server.connect(), server.connect(), cluster.now
+    while not client.is_closed:
+        assert cluster.now - began < (20 if obstacle == "unconfirmed" else 2) * SECOND
+        checker.send("PING")
+        client.send("INCR", "n")
+        while not (replies := codes(client)):
+            cluster.run(SECOND // 10)
+        assert replies in (["NOTLEADER"], ["NOTEXECUTED"])
+    assert not checker.is_closed
+
+
+def test_a_client_that_always_has_commands_waiting_is_shed(cluster):
+    server = cluster.followers[0]
+    client = used_connection(cluster, server)
+    request = encode("INCR", "n")
+    cluster.isolate(server.me)
+    client.send_raw(request[:4])
+    for _ in range(45):
+        client.send_raw(request[4:] + request[:4])
+        cluster.run(SECOND // 10)
+    late = server.connect()
+    late.send("GET", "k")
+    client.send_raw(request[4:])
+    cluster.settle()
+    assert client.is_closed
+    assert len(codes(client)) == 46
+    assert not late.take()  # early errors would make all clients repeat their commands faster
+
+
+@pytest.mark.parametrize("lost", ["both", "outgoing", "incoming"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_an_early_notexecuted_is_true(cluster, role, lost):
+    server = pick(cluster, role)
+    clients = {f"early{number}": used_connection(cluster, server) for number in range(40)}
+    cluster.isolate(server.me)
+    if lost != "both":
+        cluster.cut = {pair for pair in cluster.cut if pair[lost == "incoming"] == server.me}
+    for key, client in list(clients.items()):
+        client.send("INCR", key)
+        clients[f"{key}+"] = server.connect()
+        clients[f"{key}+"].send("INCR", f"{key}+")
+        cluster.run(SECOND // 10)
+    cluster.heal()
+    cluster.run(5 * SECOND)
+    replies = {key: codes(client) for key, client in clients.items()}
+    assert ["UNKNOWN"] in replies.values()
+    for key, reply in replies.items():
+        if reply != ["UNKNOWN"]:
+            assert ask(cluster, server, "GET", key) == (b"1" if reply == ["1"] else None)
+
+
+def test_a_node_whose_commands_succeed_slowly_sheds_no_client():
+    cluster = Cluster(settings=Settings(append_timeout_us=2 * SECOND))
+    cluster.run_until_led()
+    server = cluster.followers[0]
+    idle = used_connection(cluster, server)
+    cluster.holds = lambda packet: isinstance(packet.message, ReadIndex)
+    clients, delayed = [], deque([[]] * 10)
+    for _ in range(80):
+        clients.append(server.connect())
+        clients[-1].send("GET", "k")
+        cluster.run(SECOND // 10)
+        delayed.append(cluster.take_held())
+        for packet in delayed.popleft():
+            cluster.hand_over(packet)
+    assert not idle.is_closed
+    assert [client.take_replies() for client in clients[:50]] == [[b"v"]] * 50
+
+
+def test_two_of_five_shed_together_and_name_no_master():
+    cluster = Cluster(5)
+    minority = (cluster.run_until_led(), cluster.followers[0])
+    clients = {server: used_connection(cluster, server) for server in cluster.up}
+    cluster.isolate(*(server.me for server in minority))
+    cluster.run(5 * SECOND)
+    for server, client in clients.items():
+        assert client.is_closed == (server in minority) != is_master(cluster, server)
+    assert [ask(cluster, server, "SENTINEL", "MASTERS") for server in minority] == [[], []]

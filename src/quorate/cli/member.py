@@ -208,8 +208,9 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
 @member.command()
 @_node_argument
 @click.option("--force", is_flag=True, help="Heal it although it is not quarantined.")
+@click.option("--learner", is_flag=True, help="An interrupted attempt has removed a learner.")
 @_leader_command
-async def heal(leader: LeaderClient, *, node: int, force: bool) -> str:
+async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -> str:
     """Gives a quarantined node the data of the others.
 
     The member is removed; the node moves its files into a folder of its data directory, begins
@@ -217,7 +218,12 @@ async def heal(leader: LeaderClient, *, node: int, force: bool) -> str:
     """
     with _shown_progress(node) as watch:
         return await heal_member(
-            leader, node, force=force, tell=functools.partial(click.echo, err=True), watch=watch
+            leader,
+            node,
+            force=force,
+            learner=learner,
+            tell=functools.partial(click.echo, err=True),
+            watch=watch,
         )
 
 

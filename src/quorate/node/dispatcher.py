@@ -64,7 +64,7 @@ class Dispatcher:
     ) -> None:
         self.killed: list[int] = []
         self.retry_notice = RetryNotice()
-        self.shedding = Shedding(connections, may_use_loading=limits.sheds_with_loading)
+        self.shedding = Shedding(connections, uses_loading=limits.sheds_with_loading)
         self._replica = replica
         self._commands = commands
         self._logins = commands.logins
@@ -175,7 +175,7 @@ class Dispatcher:
             return
         command = find_command(arguments, self._parser.level)
         connection.command = command.name
-        is_usual = state.is_trusted and command.run is not None and not self.shedding.uses_loading
+        is_usual = state.is_trusted and command.run is not None and not self.shedding.obstacle
         if not is_usual and self._intercepts(connection, command, arguments, now):
             return
         size = pending_bytes(arguments)
@@ -208,8 +208,8 @@ class Dispatcher:
         """Handles or holds a request that does not go to the parser; returns whether it has."""
         shedding = self.shedding
         if (
-            shedding.uses_loading
-            and shedding.gets_loading(connection, command, needs_cluster=needs_cluster(command))
+            shedding.obstacle
+            and shedding.note_command(connection, command, now, is_on_data=needs_cluster(command))
             and not self._logins.is_stranger(connection.state)
         ):
             connection.unread.clear()

@@ -29,7 +29,6 @@ from quorate.node.read_queue import ReadQueue
 from quorate.node.ready import GatewayReady
 from quorate.node.requests import Request
 from quorate.node.script_log import ScriptLog
-from quorate.node.serving.watch import PROBE_TICKET, ServingWatch
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
@@ -53,7 +52,7 @@ class Gateway:
 
     Attributes:
         meter: of the node.
-        watch: gets the report on its read; set by the node.
+        shedding: of the clients, while the node cannot serve.
     """
 
     def __init__(
@@ -68,7 +67,6 @@ class Gateway:
         self._commands = commands
         self._statistics = commands.statistics
         self.meter: Meter = commands.meter
-        self.watch: ServingWatch | None = None
         self._monitors = commands.meter.monitors
         self._limits = limits
         self._parser = Parser(limits)
@@ -81,7 +79,6 @@ class Gateway:
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
-        self._abandons_waiting = False
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
@@ -102,6 +99,7 @@ class Gateway:
             memory=self._memory,
             connections=self._connections,
         )
+        self.shedding = self._dispatcher.shedding
 
     # ------------------------------------------------------------------ connections
 
@@ -231,16 +229,6 @@ class Gateway:
         """When the timeout of the oldest request began; None if everything is answered."""
         return self._pending.waiting_since
 
-    def begin_shedding(self) -> None:
-        """Lets the requests that wait time out now, and closes each connection once it is idle."""
-        self._abandons_waiting = True
-        self._dispatcher.shedding.begin()
-
-    def end_shedding(self) -> None:
-        """Keeps the remaining connections, because the node serves again."""
-        self._abandons_waiting = False
-        self._dispatcher.shedding.end()
-
     def withhold_data(self, refusal: bytes, now: int) -> None:
         """Lets no client get anything more that comes from the state; `advance` needs the refusal.
 
@@ -341,8 +329,8 @@ class Gateway:
 
     def end_turn(self, ready: GatewayReady) -> None:
         """Gives the driver the answered requests, to measure when it sends the replies."""
-        if self._dispatcher.shedding.leaving:
-            for connection in self._dispatcher.shedding.take_idle():
+        if self.shedding.leaving:
+            for connection in self.shedding.take_idle():
                 self.finish_connection(connection.id)
         answers = self.meter.answers
         if answers.slots:
@@ -365,13 +353,11 @@ class Gateway:
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
-        if report.ticket > PROBE_TICKET:
-            self._pending.take_report(report, now)
-        elif report.ticket < PROBE_TICKET:
+        if report.ticket < 0:
             self._known.mark_caught_up()
             self._holds.read_ready(report.ticket)
-        elif self.watch is not None:
-            self.watch.read_confirmed(now)
+        else:
+            self._pending.take_report(report, now)
 
     def question_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
@@ -426,7 +412,8 @@ class Gateway:
         # In the middle of a report, no request may time out or be submitted again.
         is_reporting = self._reporter.is_paused
         if not is_reporting:
-            is_hopeless, self._abandons_waiting = is_hopeless or self._abandons_waiting, False
+            if self.shedding.leaving and refusal is None:
+                self._pending.time_out_requests_of(self.shedding.leaving)
             self._pending.expire(
                 now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
             )
@@ -475,7 +462,6 @@ class Gateway:
         """Whether there is nothing to do for any client: so it is on most followers."""
         return (
             not self._active
-            and not self._abandons_waiting
             and not self._dispatcher.has_effects
             and not self._wanting_room
             and self._memory.deadline() is None

@@ -47,7 +47,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         retry_delay_us: pause before a refused operation is submitted again.
         session_keepalive_us: the longest time in which the node does not use its own session.
         debug_sleep_us: how long `DEBUG SLEEP` may block the node; 0 refuses `DEBUG`.
-        sheds_with_loading: see `Shedding.gets_loading`.
+        sheds_with_loading: see `Shedding`.
         fitted: the limits that suit the node's memory; see `at_level`.
     """
 

@@ -188,7 +188,7 @@ class LocalCommands:
 
     def _change_members(self, arguments: Arguments, now: int) -> None:
         if arguments[1].upper() == b"HEAL":  # for this node; all others are for the leader
-            self._overview.healing.order(arguments[2:])
+            self._overview.serving.order_healing(arguments[2:])
         else:
             order = self._overview.stamps.checked(arguments)
             self._members.execute(order, now, leader_address=self._overview.leader_address)

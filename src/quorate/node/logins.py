@@ -80,7 +80,7 @@ class Logins:
             "proto": protocol,
             "id": connection.id,
             "mode": "standalone",
-            "role": "replica" if overview.obstacle else "master",
+            "role": "replica" if overview.serving.obstacle else "master",
             "modules": [],
         }
 

@@ -176,15 +176,16 @@ class Node:
         )
         if self.raft.current_term > 0:
             self.gateway.restarted(now)
-        self._watch = self.gateway.watch = ServingWatch(
+        self._serving = self.overview.serving
+        self._watch = ServingWatch(
             self.replica,
+            self._serving,
             command_timeout_us=settings.limits.command_timeout_us,
             election_timeout_us=election_timeout_us,
         )
         # The program around another state machine has no other node to go to.
         self._may_shed = service is TABLE and self._raft_settings.forwarding
         self._is_leaving = False
-        self._was_removed = False
         self._hopeless_at: int | None = None
         self._unsaved_quarantine: Quarantine | None = None
         if quarantine is not None:
@@ -226,7 +227,7 @@ class Node:
 
         Clients whose commands are on their way to the leader still get their answers.
         """
-        self._was_removed = self.overview.healing.was_removed = True
+        self._serving.was_removed = True
         self._note_obstacle()
 
     def quarantine(self, cause: str, now: int) -> None:
@@ -238,13 +239,13 @@ class Node:
             cause: see `Quarantine`.
             now: the present time.
         """
-        if self.overview.quarantine is None:
+        if self._serving.quarantine is None:
             self._unsaved_quarantine = Quarantine(cause, self.overview.info.read_wall_clock_ms())
             self._enter_quarantine(self._unsaved_quarantine, now)
 
     def _enter_quarantine(self, quarantine: Quarantine, now: int) -> None:
-        self.overview.quarantine = quarantine
-        self.replica.become_caretaker()
+        self._serving.quarantine = quarantine
+        self.replica.quarantine()
         self.gateway.withhold_data(QUARANTINED, now)
         self._note_obstacle()
 
@@ -300,6 +301,8 @@ class Node:
             self._compare_clocks(now)  # other members may count
         while True:
             if reports := replica.take_reports(now):
+                if self._watch.is_probing:
+                    reports = self._watch.take_reports(reports, now)
                 gateway.take_reports(reports, now)
             is_due = now >= self._watch.check_at or self.raft.leader is None
             has_probe = is_due and self._check_serving(now)
@@ -313,7 +316,7 @@ class Node:
                 now,
                 can_submit=submits and self._has_leader and replica.has_room,
                 refusal=self._refusal(),
-                finishes_begun=self._was_removed and self._finishes_begun,
+                finishes_begun=self._serving.was_removed and self._finishes_begun,
                 is_hopeless=self._is_hopeless(now),
             )
             if not (has_reads or replica.has_proposals or replica.has_outcomes):
@@ -336,7 +339,7 @@ class Node:
         self.comparer.advance(now)
         if self.comparer.verdict is not None:
             self.quarantine(str(self.comparer.verdict), now)
-        return self.comparer.take_messages(now, is_quarantined=self.overview.quarantine is not None)
+        return self.comparer.take_messages(now, is_quarantined=self._serving.quarantine is not None)
 
     def _check_serving(self, now: int) -> bool:
         """Begins or ends the shedding of clients; returns whether the replica got a new read."""
@@ -347,17 +350,8 @@ class Node:
         return has_probe
 
     def _note_obstacle(self) -> None:
-        if self.overview.quarantine is not None:
-            obstacle = "quarantined"
-        elif self._was_removed:
-            obstacle = "removed"
-        else:
-            obstacle = "unconfirmed" if self._watch.is_unable else ""
-        before, self.overview.obstacle = self.overview.obstacle, obstacle
-        if before and not obstacle:
-            self.gateway.end_shedding()
-        elif obstacle and not before and self._may_shed:
-            self.gateway.begin_shedding()
+        if self._may_shed:
+            self.gateway.shedding.set_obstacle(self._serving.obstacle)
 
     @property
     def _has_leader(self) -> bool:
@@ -368,7 +362,7 @@ class Node:
     @property
     def _finishes_begun(self) -> bool:
         """Whether a removed node can still answer the commands that it has forwarded."""
-        return self.raft.leader is not None and self.overview.quarantine is None
+        return self.raft.leader is not None and self._serving.quarantine is None
 
     def _is_hopeless(self, now: int) -> bool:
         """Whether this server is ending and has had no leader for an election timeout."""
@@ -381,9 +375,9 @@ class Node:
 
     def _refusal(self) -> bytes | None:
         """Returns the answer to requests that this server cannot serve; None if it can."""
-        if self._was_removed:
+        if self._serving.was_removed:
             return REMOVED
-        if self.overview.quarantine is not None:
+        if self._serving.quarantine is not None:
             return QUARANTINED
         if self._raft_settings.forwarding or self.raft.is_leader:
             return None

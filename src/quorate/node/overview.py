@@ -16,7 +16,7 @@ from quorate.node.levels import ClusterLevel
 from quorate.node.link_states import LinkStates
 from quorate.node.orders import OrderStamps
 from quorate.node.refusals import Refusals
-from quorate.node.serving.healing import Healing
+from quorate.node.serving.state import ServingState
 from quorate.node.status import (
     ArchiveStatus,
     FileProblem,
@@ -27,7 +27,6 @@ from quorate.node.status import (
 )
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
-from quorate.storage.quarantine import Quarantine
 from quorate.wire.cluster_identity import identity_reply
 
 _LARGE_MESSAGE_US = 3_000_000
@@ -72,9 +71,7 @@ class Overview:
         former_archive: set by the runtime; see `NodeStatus`.
         acknowledge: set by the runtime; ends a finding, and returns whether the node had it.
         read_origin: set by the node; returns the cluster's origin once that is final.
-        obstacle: see `NodeStatus`; set by the node.
-        quarantine: set by the node.
-        healing: the end of the quarantine.
+        serving: what keeps the node from serving.
         findings: updated with each status.
     """
 
@@ -94,12 +91,10 @@ class Overview:
         self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
         self.refusals = Refusals()
         self.disk = DiskMeter()
-        self.obstacle = ""
         self.list_file_problems: Callable[[], tuple[FileProblem, ...]] = tuple
         self.former_archive = ""
         self.acknowledge: Callable[[str], bool] = lambda _finding: False
-        self.quarantine: Quarantine | None = None
-        self.healing = Healing(info.data_id)
+        self.serving = ServingState(info.data_id)
         self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
         self.findings = FindingTracker()
         self._replica = replica
@@ -136,7 +131,7 @@ class Overview:
     @property
     def master_address(self) -> str | None:
         """Where Sentinel clients are sent: here, or else to another node that leads."""
-        if not self.obstacle:
+        if not self.serving.obstacle:
             return self.info.client_address
         return None if self._raft.is_leader else self.leader_address
 
@@ -257,9 +252,9 @@ class Overview:
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),
-            obstacle=self.obstacle,
+            obstacle=self.serving.obstacle,
             comparison=self.comparer.status(info.read_monotonic_us()),
-            quarantine=self.quarantine,
+            quarantine=self.serving.quarantine,
             date_ms=self._level.dates.cluster_date(now),
             clocks=self._level.dates.clocks(now),
             level=self._level.present,

@@ -450,6 +450,18 @@ class PendingRequests:
                 lost.slot, lost, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
             )
 
+    def time_out_requests_of(self, connections: dict[int, Connection]) -> None:
+        """Answers the requests of these connections, by id, as if their time had passed."""
+        if not any(each.is_running or each.backlog for each in connections.values()):
+            return
+        for slot, pending in list(self._unanswered.items()):
+            is_concerned = slot.connection.id in connections and slot in self._unanswered
+            if is_concerned and not isinstance(pending, PendingQuestion):
+                del self._unanswered[slot]
+                self._abandon(
+                    slot, pending, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
+                )
+
     def deadline(self, now: int) -> int | None:
         """Returns when a request times out or has to be repeated."""
         if self._refusal is not None and any(map(self._is_refused, self._unanswered.values())):

@@ -66,7 +66,7 @@ def sentinel(words: Arguments, overview: Overview) -> Reply:
 
 def role(overview: Overview, commit_index: int) -> Reply:
     """Executes `ROLE`. A node that cannot serve is a replica without a link to its master."""
-    if not overview.obstacle:
+    if not overview.serving.obstacle:
         return [b"master", commit_index, []]
     master = overview.master_address
     host, port = ("?", 0) if master is None else parse_address(master)

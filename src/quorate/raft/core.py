@@ -141,7 +141,7 @@ class Raft(ServerState):
             proposal: the proposals.
             data: the answer, opaque; None if they were not and never will be executed.
         """
-        if self._is_caretaker and data is not None:
+        if self._is_quarantined and data is not None:
             return  # like a lost message: the other server asks the next leader
         self._outbox.send(
             proposal.origin, ForwardAnswer(proposal.request_id, self.current_term, data)
@@ -253,19 +253,24 @@ class Raft(ServerState):
         if self._abstains() and not isinstance(self._role, Follower):
             self._become_follower()
 
-    def become_caretaker(self) -> None:
+    def quarantine(self) -> None:
         """Lets this server lead only to pass its log on, because its state cannot be trusted.
 
-        It votes and follows as before. As the leader it accepts no proposal, sends no snapshot and
-        no result, and hands over as soon as another voter has its log. It stands for election only
-        after it has refused a vote because its log is longer: that log may be the only reachable
-        copy of a committed entry, and then no other server can win (§5.4.1).
+        It votes and follows as before. It lets one election timeout pass, so that another server
+        is elected if one can be. Then it stands: its log may be the only reachable copy of a
+        committed entry, and no other server can win without that (§5.4.1). As the leader it accepts
+        no proposal, sends no snapshot and no result, and hands over as soon as it can.
         """
-        self._is_caretaker = True
+        self._is_quarantined = True
         if isinstance(self._role, Leader):
-            self._role.is_caretaker = True
+            self._role.is_quarantined = True
         elif not isinstance(self._role, Follower):
             self._become_follower()
+
+    def set_quarantined_peers(self, peers: list[NodeId]) -> None:
+        """Takes in which other servers are quarantined, so that none is chosen as the successor."""
+        self._quarantined_peers.clear()
+        self._quarantined_peers.update(peers)
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Takes in that the connection to a server was made or lost. Safety never depends on it.
@@ -458,8 +463,9 @@ class Raft(ServerState):
     # ------------------------------------------------------------------ elections (§5.2)
 
     def _stand_for_election(self) -> None:
-        is_needless = self._is_caretaker and not self._blocks_election
-        if is_needless or not self._may_stand or self._abstains() or not self._may_lead():
+        waits = self._is_quarantined and not self._has_let_others_stand
+        self._has_let_others_stand = True
+        if waits or not self._may_stand or self._abstains() or not self._may_lead():
             self._role = Follower(election_deadline=self._new_election_deadline())
             return
         if not self._settings.pre_vote:
@@ -497,8 +503,10 @@ class Raft(ServerState):
             now=self._now,
             time_ms=self._clock.time_ms(self._now, last_log_term=self.last_term),
             carrying=self._carrying,
+            quarantined_peers=self._quarantined_peers,
         )
-        leader.is_caretaker, self._blocks_election = self._is_caretaker, False
+        leader.is_quarantined = self._is_quarantined
+        self._has_let_others_stand = False
         self._role = leader
         if self._settings.no_op:
             date = NO_DATE if leader.lacks_date and self._uses_dates else b""
@@ -537,16 +545,8 @@ class Raft(ServerState):
             self._become_follower()
         is_willing = not self._hears_a_leader() and not self._abstains()
         self._votes.answer_pre_vote(sender, question, is_willing=is_willing)
-        if self._is_caretaker:
-            self._note_candidate(question)
-        elif self._settings.spare_delay_us and self._should_stand_in_place_of(question):
+        if self._settings.spare_delay_us and self._should_stand_in_place_of(question):
             self._stand_for_election()
-
-    def _note_candidate(self, request: PreVote | RequestVote) -> None:
-        if not self._log.is_up_to_date(
-            last_log_index=request.last_log_index, last_log_term=request.last_log_term
-        ):
-            self._blocks_election = True
 
     def _should_stand_in_place_of(self, question: PreVote) -> bool:
         """Whether two followers miss their leader, and the one that asks has the shorter log.
@@ -562,7 +562,6 @@ class Raft(ServerState):
         )
 
     def _receive_request_vote(self, sender: NodeId, request: RequestVote) -> None:
-        self._note_candidate(request)
         granted = self._votes.grants(sender, request)
         if granted:
             if not isinstance(self._role, Follower):  # a pre-candidate gives way
@@ -595,7 +594,7 @@ class Raft(ServerState):
             return
         if (request.term, request.id) < self._newest_request:
             return  # it is late: the leader has gone on leading since
-        if not self._is_caretaker:
+        if not self._is_quarantined:
             self._campaign(is_transfer=True)
 
     # ------------------------------------------------------------------ replication (§5.3)
@@ -627,7 +626,7 @@ class Raft(ServerState):
         if not isinstance(self._role, Follower) or self._role.leader != leader:
             self._become_follower(leader)
         assert isinstance(self._role, Follower)
-        self._blocks_election = False
+        self._has_let_others_stand = False
         self._newest_request = max(self._newest_request, (self.current_term, request_id))
         self._role.heard_leader_at = self._now
         self._role.election_deadline = self._new_election_deadline()

@@ -47,13 +47,14 @@ class Leader:
         time_ms: cluster time then; 0 if it has stood still since the last entry.
         carrying: servers to which a large message is on its way. No request to them counts as lost
             meanwhile.
+        quarantined_peers: servers that must not be the successor.
 
     Attributes:
         reads: waiting for confirmation.
         progress: of each other member.
         transfer: leadership being handed over, if it is.
         lacks_date: whether cluster time has stood still, and no entry has told the date since.
-        is_caretaker: see `Raft.become_caretaker`.
+        is_quarantined: see `Raft.quarantine`.
     """
 
     def __init__(
@@ -66,9 +67,11 @@ class Leader:
         now: int,
         time_ms: int = 0,
         carrying: AbstractSet[NodeId] = frozenset(),
+        quarantined_peers: AbstractSet[NodeId] = frozenset(),
     ) -> None:
         self._me = me
         self._carrying = carrying
+        self._quarantined_peers = quarantined_peers
         self._settings = settings
         self._large_entry_bytes = settings.large_entry_bytes
         self._persistence = persistence
@@ -83,7 +86,7 @@ class Leader:
         self._catching_up: dict[NodeId, CatchingUp] = {}
         self._meet_members(now)
         self.transfer: LeadershipTransfer | None = None
-        self.is_caretaker = False
+        self.is_quarantined = False
 
     # ------------------------------------------------------------------ the log
 
@@ -187,18 +190,16 @@ class Leader:
         """Returns the able voter with the longest log; None if there is none.
 
         A voter that is far behind in applying its log comes last: it could not answer for a while.
-        So does one that has missed a transfer: it may be a caretaker.
         """
         able = [
             node
             for node, follower in self.followers(now).items()
-            if self._configuration.is_voter(node) and follower.is_able
+            if self._configuration.is_voter(node)
+            and follower.is_able
+            and node not in self._quarantined_peers
         ]
-        return max(able, key=self._rank_as_successor, default=None)
-
-    def _rank_as_successor(self, node: NodeId) -> tuple[int, bool, int]:
-        progress = self.progress[node]
-        return -progress.missed_transfers, not self._applies_late(progress), progress.match_index
+        prompt = [node for node in able if not self._applies_late(self.progress[node])]
+        return max(prompt or able, key=self.match_index_of, default=None)
 
     def _applies_late(self, progress: Progress) -> bool:
         """Whether the entries that a follower has yet to apply span an election timeout."""
@@ -216,7 +217,7 @@ class Leader:
     @property
     def is_handing_over(self) -> bool:
         """Whether this leader accepts no proposals, because another server is to lead."""
-        return self.transfer is not None or self.is_caretaker
+        return self.transfer is not None or self.is_quarantined
 
     def begin_transfer(self, to: NodeId, now: int) -> None:
         """Hands leadership over to another voter as soon as its log is as long as the leader's."""
@@ -226,11 +227,8 @@ class Leader:
 
     def expire_transfer(self, now: int) -> None:
         """Goes on leading if the transfer has timed out."""
-        transfer = self.transfer
-        if transfer is not None and transfer.expires_at <= now:
+        if self.transfer is not None and self.transfer.expires_at <= now:
             self.transfer = None
-            if transfer.is_sent and transfer.to in self.progress:
-                self.progress[transfer.to].missed_transfers += 1
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         """Repeats requests that a link has lost, and waits for no successor that is cut off."""
@@ -262,7 +260,7 @@ class Leader:
         request = TimeoutNow(self._outbox.take_id(), self._persistence.current_term)
         self._outbox.send(to, request)
 
-    def _begin_transfer_of_caretaker(self, now: int) -> None:
+    def _hand_over_if_possible(self, now: int) -> None:
         self._spares.end_period()
         to = self.successor(now)
         # A new leader takes all followers for able, also one that will never answer.
@@ -298,8 +296,8 @@ class Leader:
 
     def send_pending(self, commit_index: int, now: int) -> None:
         """Sends each follower the entries that it lacks, as its window allows, or a heartbeat."""
-        if self.is_caretaker and self.transfer is None:
-            self._begin_transfer_of_caretaker(now)
+        if self.is_quarantined and self.transfer is None:
+            self._hand_over_if_possible(now)
         self._advance_transfer()
         self._spares.expire(commit_index, now)
         for peer, progress in self.progress.items():
@@ -392,7 +390,7 @@ class Leader:
     def _send_chunk(self, peer: NodeId, progress: Progress, now: int) -> None:
         """Sends the next piece of a snapshot, if there is one and no piece is on its way."""
         newest, size = self._persistence.log.snapshot, self._persistence.snapshot_size
-        if size == 0 or newest.index < progress.needed_index or self.is_caretaker:
+        if size == 0 or newest.index < progress.needed_index or self.is_quarantined:
             progress.transfer = None
             return
         transfer = progress.transfer

@@ -53,7 +53,6 @@ class Progress:
         round_end: where the round ends that it is in, or was in last; see the module header.
         advanced_at: when it last got further, with pieces or with entries, or answered before a
             transfer began; None if it never did.
-        missed_transfers: how often it was told to take over the leadership, and did not.
     """
 
     def __init__(self, *, next_index: int, now: int, first_id: int) -> None:
@@ -76,7 +75,6 @@ class Progress:
         self.transfer: SnapshotTransfer | None = None
         self.round_end = 0
         self.advanced_at: int | None = None
-        self.missed_transfers = 0
         self._slots: dict[int, SentAppend] = {}
         self._large_id = 0  # the unanswered request with a large entry
 

@@ -83,8 +83,9 @@ class ServerState:
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
         self._is_abstaining = False
-        self._is_caretaker = False
-        self._blocks_election = False  # by a longer log, since this server last heard a leader
+        self._is_quarantined = False
+        self._has_let_others_stand = False  # since this server last knew a leader
+        self._quarantined_peers: set[NodeId] = set()
         self._delivery = Delivery(
             self._log,
             max_bytes=settings.max_committed_bytes,

@@ -305,9 +305,13 @@ class Replica(Generic[QueryT, ResultT]):
         """Sets whether this server stays out of elections while its log is empty."""
         self._raft.abstain(is_abstaining=is_abstaining)
 
-    def become_caretaker(self) -> None:
-        """Keeps this server's state from the others; see `Raft.become_caretaker`."""
-        self._raft.become_caretaker()
+    def quarantine(self) -> None:
+        """Keeps this server's state from the others; see `Raft.quarantine`."""
+        self._raft.quarantine()
+
+    def set_quarantined_peers(self, peers: list[NodeId]) -> None:
+        """Takes in which other servers are quarantined."""
+        self._raft.set_quarantined_peers(peers)
 
     def change_configuration(self, configuration: Configuration, now: int) -> ChangeRefusal | None:
         """Changes the members of the cluster, if this server leads; returns why not."""

@@ -133,7 +133,7 @@ class Driver:
         self._save_users = save_users
         self._save_quarantine = save_quarantine
         self._on_healing = on_healing
-        self._healing = node.overview.healing
+        self._serving = node.overview.serving
         self._tls = tls
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
@@ -394,7 +394,7 @@ class Driver:
             self._peers.level_raised(self._level)
         self._leadership.note()
         clients.end_turn()
-        if self._healing.is_ordered and self._on_healing is not None:
+        if self._serving.is_healing_ordered and self._on_healing is not None:
             self._on_healing()
         self._set_timer()
         if self._awaited is not None and self._awaited[0]():

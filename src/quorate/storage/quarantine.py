@@ -1,13 +1,16 @@
 """The mark of a data directory whose data differs from that of a majority.
 
 It is a JSON file of its own, which earlier releases leave alone. Its existence is what counts: a
-damaged file is a mark too.
+damaged or empty file is a mark too, so a full disk does not prevent it.
 """
+
+import contextlib
 
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
-from quorate.storage.disk import Disk, replace_file
+from quorate.storage.disk import Disk
+from quorate.storage.errors import DiskFullError
 
 FILE_NAME = "quarantine.json"
 
@@ -25,8 +28,12 @@ class Quarantine(msgspec.Struct, frozen=True):
 
 
 def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:
-    """Marks the directory, durably."""
-    replace_file(disk, FILE_NAME, msgspec.json.encode(quarantine))
+    """Marks a directory that has no mark, durably."""
+    with contextlib.closing(disk.create(FILE_NAME)) as file:
+        disk.sync_directory()
+        with contextlib.suppress(DiskFullError):
+            file.write_at(0, msgspec.json.encode(quarantine))
+            file.sync()
 
 
 def remove_quarantine(disk: Disk) -> None:

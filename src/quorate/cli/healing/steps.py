@@ -6,7 +6,7 @@ from quorate.cli.errors import CommandFailure, ExitStatus
 from quorate.cli.leader_client import LeaderClient, member_of
 from quorate.cli.member_steps import Watch, add_member, check_new_node, remove_member
 from quorate.kv.replies import ErrorReply
-from quorate.node.serving.healing import NOT_REMOVED
+from quorate.node.serving.state import NOT_REMOVED
 from quorate.node.status import MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB
 
@@ -16,6 +16,7 @@ async def heal_member(
     node: int,
     *,
     force: bool,
+    learner: bool,
     tell: Callable[[str], None],
     watch: Watch,
 ) -> str:
@@ -25,6 +26,7 @@ async def heal_member(
         leader: the cluster's leader.
         node: its number. If it is no member, it is looked for among the given servers.
         force: whether to heal it although it is not quarantined.
+        learner: whether it was a learner, if an earlier attempt has removed it.
         tell: gets a line for the operator.
         watch: see `Watch`.
     """
@@ -36,7 +38,7 @@ async def heal_member(
             f"the node at {server} does not have the data of member {node}: if it has lost its "
             f"data, run `quorate member rejoin {server}`"
         )
-    is_learner = member is not None and not member.votes and not member.is_promoting
+    is_learner = learner if member is None else not member.votes and not member.is_promoting
     if _has_old_data(found, member):
         _check_is_needed(found, force=force)
         _check_room(found, cluster)
@@ -44,7 +46,8 @@ async def heal_member(
         if member is not None:
             await _wait_for_others(leader, node)
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
-            tell(f"if this is interrupted, repeat it with --servers {again}")
+            role = " --learner" if is_learner else ""
+            tell(f"if this is interrupted, repeat it with --servers {again}{role}")
             await remove_member(leader, member, force=False)
         await _order_new_start(leader, server, found)
     new = await check_new_node(server, leader, lambda complaint: tell(f"waiting: {complaint}"))
@@ -52,7 +55,8 @@ async def heal_member(
     await _wait_until_serving(leader, server, node)
     return (
         f"node {node} is a {'learner' if is_learner else 'voter'} again, with the data of the "
-        "others. Its old files are in a folder old-N of its data directory"
+        "others. Its old files are in a folder old-N of its data directory. Backups and archived "
+        "snapshots that it has made may be wrong: take a new backup"
     )
 
 
@@ -132,7 +136,7 @@ def _why_needed(cluster: NodeStatus, node: int) -> str:
     if 2 * len(silent) >= len(others):
         return (
             f"the cluster cannot do without node {node} while voter {', '.join(silent)} does not "
-            "answer: bring that back first"
+            "answer: bring that back first. If it is lost, see `quorate recover --help`"
         )
     if cluster.quarantine is not None:
         return f"node {cluster.id} leads although it is quarantined: start the other voters"

@@ -84,6 +84,7 @@ class Comparer:
         self.due_at = now + REPORT_INTERVAL_US
         self._replica.digester.check_snapshot()
         self._take_reports(now)
+        self._replica.set_quarantined_peers(self._quarantined)
         for node, peer in self._peers.items():
             self._compare_with(node, peer, now)
         for node, peer in self._peers.items():

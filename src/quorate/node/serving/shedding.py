@@ -1,17 +1,25 @@
 """Moves the clients of a node that cannot serve to other nodes.
 
 Most clients choose a node only when they connect, and keep a connection whatever errors it gives.
-So each connection that exists when the node becomes unable is closed, but only when all of its
-commands are answered: many clients send an unanswered command again. Later connections stay open.
+So each connection that exists when the node stops serving is closed, but only when all of its
+commands are answered: many clients send an unanswered command again.
+
+A client may connect again before its balancer has noticed anything. So a later connection is closed
+too if it still sends commands on data after a while. Connections that only watch the node stay.
 """
 
 from typing import Final
 
 from quorate.kv.definition import Command
 from quorate.node.connection import Connection
+from quorate.node.serving.state import UNCONFIRMED
 from quorate.wire.resp_reply import encode_error
 
 LOADING: Final = encode_error("LOADING", "this node cannot serve now: the command was not executed")
+GRACE_US: Final = 1_000_000
+"""A later connection of this age is closed after its next command on data."""
+UNCONFIRMED_GRACE_US: Final = 15_000_000
+"""Replaces `GRACE_US` while reads time out: all nodes may be down, and reconnecting is useless."""
 _WATCHING: Final = frozenset({"monitor", "quorate.ask", "quorate.metrics", "quorate.status"})
 """A connection with one of these as its last command is meant for this very node."""
 
@@ -21,55 +29,55 @@ class Shedding:
 
     Args:
         connections: all of them, by id.
-        may_use_loading: whether new connections get `LOADING` meanwhile.
+        uses_loading: whether later connections get `LOADING`.
 
     Attributes:
+        obstacle: see `NodeStatus`. While there is one, `note_command` has to be called; read-only.
         leaving: the connections that have yet to be closed, by id; read-only.
-        uses_loading: whether they get it now, so that `gets_loading` has to be asked; read-only.
     """
 
-    def __init__(self, connections: dict[int, Connection], *, may_use_loading: bool) -> None:
+    def __init__(self, connections: dict[int, Connection], *, uses_loading: bool) -> None:
+        self.obstacle = ""
         self.leaving: dict[int, Connection] = {}
-        self.uses_loading = False
         self._connections = connections
-        self._may_use_loading = may_use_loading
-        self._keep_errors: set[int] = set()
+        self._uses_loading = uses_loading
+        self._without_loading: set[int] = set()
 
-    def begin(self) -> None:
-        """Marks the present connections to be closed."""
-        self.leaving = self._connections.copy()
-        self._keep_errors = set(self.leaving)
-        self.uses_loading = self._may_use_loading
-
-    def end(self) -> None:
-        """Keeps all connections, because the node serves again."""
-        self.leaving, self._keep_errors = {}, set()
-        self.uses_loading = False
+    def set_obstacle(self, obstacle: str) -> None:
+        """Begins with the first obstacle, and keeps all connections when there is none any more."""
+        if bool(obstacle) != bool(self.obstacle):
+            self.leaving = self._connections.copy() if obstacle else {}
+            self._without_loading = set(self.leaving)
+        self.obstacle = obstacle
 
     def forget(self, connection_id: int) -> None:
         """Removes a client that has disconnected."""
         self.leaving.pop(connection_id, None)
-        self._keep_errors.discard(connection_id)
+        self._without_loading.discard(connection_id)
 
     def take_idle(self) -> list[Connection]:
         """Returns the connections to close now."""
         idle = [each for each in self.leaving.values() if each.is_idle and not _is_sending(each)]
         for connection in idle:
             del self.leaving[connection.id]
-            self._keep_errors.discard(connection.id)
         return [connection for connection in idle if connection.command not in _WATCHING]
 
-    def gets_loading(
-        self, connection: Connection, command: Command, *, needs_cluster: bool
+    def note_command(
+        self, connection: Connection, command: Command, now: int, *, is_on_data: bool
     ) -> bool:
-        """Whether a command is answered `LOADING`, after which its connection ends.
+        """Takes in a command; returns whether it gets `LOADING`, after which its connection ends.
 
         Quorate's own clients begin with one of its own commands. They move on by themselves, and
         would pass an error that they do not know to the program.
         """
         if command.group == "quorate":
-            self._keep_errors.add(connection.id)
-        return needs_cluster and connection.id not in self._keep_errors
+            self._without_loading.add(connection.id)
+        if not is_on_data:
+            return False
+        grace_us = UNCONFIRMED_GRACE_US if self.obstacle == UNCONFIRMED else GRACE_US
+        if now >= connection.opened_at + grace_us:
+            self.leaving[connection.id] = connection
+        return self._uses_loading and connection.id not in self._without_loading
 
 
 def _is_sending(connection: Connection) -> bool:

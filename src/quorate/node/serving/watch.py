@@ -2,13 +2,16 @@
 
 A known leader proves nothing: the node's own messages may be lost, or it may be far behind. So one
 test decides, a linearizable read. It is only made after a time of doubt, in which the node had no
-leader or no state, or a request waited. The node is unable until that read succeeds.
+leader or no state, or a request waited. If it takes too long, the node is unconfirmed until the
+read succeeds.
 """
 
 from typing import Final
 
 from quorate.kv.query import Query
 from quorate.kv.replies import Reply
+from quorate.node.serving.state import ServingState
+from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 
 PROBE_TICKET: Final = 0
@@ -23,55 +26,68 @@ class ServingWatch:
 
     Args:
         replica: makes the read.
+        state: gets `is_unconfirmed`.
         command_timeout_us: of the node.
         election_timeout_us: of the node.
 
     Attributes:
-        is_unable: read-only.
+        is_probing: whether the read is under way, so that `take_reports` is needed; read-only.
         check_at: while there is a leader, `check` has nothing to do before this time; read-only.
         deadline: when `check` has to be called even if nothing else happens; read-only.
     """
 
     def __init__(
-        self, replica: Replica[Query, Reply], *, command_timeout_us: int, election_timeout_us: int
+        self,
+        replica: Replica[Query, Reply],
+        state: ServingState,
+        *,
+        command_timeout_us: int,
+        election_timeout_us: int,
     ) -> None:
-        self.is_unable = False
+        self.is_probing = False
         self.check_at = 0
         self.deadline: int | None = None
         self._replica = replica
+        self._state = state
         self._patience_us = max(command_timeout_us, ELECTION_TIMEOUTS * election_timeout_us)
         self._probe_us = command_timeout_us // 2  # before a request times out and ends the doubt
         self._doubted_at: int | None = None
         self._served_at = 0
-        self._unable_at: int | None = None  # while the read is under way
+        self._probed_at = 0
+        self._fails_at = 0
 
     def check(self, now: int, *, waiting_since: int | None) -> bool:
-        """Updates `is_unable`; returns whether the replica got a new read.
+        """Updates `is_unconfirmed`; returns whether the replica got a new read.
 
         Args:
             now: the present time.
             waiting_since: when the oldest unanswered request began, if there is one.
         """
-        was_probing = self._unable_at is not None
-        if self.is_unable:
+        was_probing = self.is_probing
+        if self._state.is_unconfirmed:
             self.deadline = None
         elif self._only_waits(now):
             self._served_at, self._doubted_at, self.deadline = now, None, None
-            if was_probing:
-                self._unable_at = now + self._patience_us
-        elif self._unable_at is None:
+            self._fails_at = now + self._patience_us
+        elif not self.is_probing:
             self._probe_if_due(now, waiting_since)
         else:
-            self.is_unable = now >= self._unable_at
-            self.deadline = None if self.is_unable else self._unable_at
+            self._state.is_unconfirmed = now >= self._fails_at
+            self.deadline = None if now >= self._fails_at else self._fails_at
         self.check_at = min(now + CHECK_PERIOD_US, self.deadline or now + CHECK_PERIOD_US)
-        return not was_probing and self._unable_at is not None
+        return self.is_probing and not was_probing
 
-    def read_confirmed(self, now: int) -> None:
-        """Takes in that the read has succeeded."""
-        self.is_unable = False
-        self._doubted_at = self._unable_at = self.deadline = None
-        self._served_at = self.check_at = now
+    def take_reports(self, reports: list[Report], now: int) -> list[Report]:
+        """Takes in the reports of the replica; returns those that are meant for clients."""
+        others = [report for report in reports if report.ticket != PROBE_TICKET]
+        if len(others) < len(reports):
+            self.is_probing = self._state.is_unconfirmed = False
+            self._doubted_at = self.deadline = None
+            self._served_at = self.check_at = now
+        elif any(isinstance(report, Completed | ReadAnswered | ReadReady) for report in others):
+            # The node is slow, but serves: the read gets as much time as a client's.
+            self._fails_at = max(self._fails_at, self._probed_at + self._patience_us)
+        return others
 
     def _probe_if_due(self, now: int, waiting_since: int | None) -> None:
         since = None if waiting_since is None else max(waiting_since, self._served_at)
@@ -84,9 +100,10 @@ class ServingWatch:
             self.deadline = since + self._probe_us
         else:
             self._replica.read(PROBE_TICKET, None)
+            self.is_probing, self._probed_at = True, now
             # After a pause of the process the doubt is old, and the read still needs its time.
-            self._unable_at = max(since + self._patience_us, now + self._patience_us // 3)
-            self.deadline = self._unable_at
+            self._fails_at = max(since + self._patience_us, now + self._patience_us // 3)
+            self.deadline = self._fails_at
 
     @property
     def _lacks_leader_or_state(self) -> bool:

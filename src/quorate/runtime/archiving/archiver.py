@@ -172,7 +172,7 @@ class Archiver:
     @property
     def _is_quarantined(self) -> bool:
         """Whether the archive is left to the other nodes, because this one's state may be wrong."""
-        return self._node.overview.quarantine is not None
+        return self._node.overview.serving.quarantine is not None
 
     @property
     def _is_member(self) -> bool:

@@ -124,7 +124,9 @@ class SimulatedDriver:
 
     def open_stream(self, stream: Stream) -> None:
         # A host for each connection, so that failed logins slow down no other client.
-        connection = self._node.gateway.open_connection((f"client-{next(self._hosts)}:1", ""))
+        connection = self._node.gateway.open_connection(
+            (f"client-{next(self._hosts)}:1", ""), self._clock.now
+        )
         self._streams[connection] = stream
         self._connections[stream] = connection
         self.schedule_turn()

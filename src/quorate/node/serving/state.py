@@ -1,0 +1,48 @@
+"""Why a node does not serve its data, and the order that ends a quarantine."""
+
+from quorate.kv.errors import CommandError
+from quorate.node.requests import printable
+from quorate.storage.quarantine import Quarantine
+
+UNCONFIRMED = "unconfirmed"
+NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"
+
+
+class ServingState:
+    """What keeps one node from serving. Only the node and its `ServingWatch` set the attributes.
+
+    Args:
+        data_id: of its data directory.
+
+    Attributes:
+        quarantine: why its state may be wrong; None if nothing suggests that.
+        was_removed: whether it was removed from the cluster for good.
+        is_unconfirmed: whether reads through it time out.
+        is_healing_ordered: whether the driver has to end the node, and to set its files aside.
+    """
+
+    def __init__(self, data_id: str) -> None:
+        self.quarantine: Quarantine | None = None
+        self.was_removed = False
+        self.is_unconfirmed = False
+        self.is_healing_ordered = False
+        self._data_id = data_id
+
+    @property
+    def obstacle(self) -> str:
+        """See `NodeStatus`."""
+        if self.quarantine is not None:
+            return "quarantined"
+        if self.was_removed:
+            return "removed"
+        return UNCONFIRMED if self.is_unconfirmed else ""
+
+    def order_healing(self, arguments: list[bytes]) -> None:
+        """Executes `QUORATE.MEMBER HEAL` with the arguments after it, or raises `CommandError`."""
+        if len(arguments) != 1:
+            raise CommandError("syntax: QUORATE.MEMBER HEAL data-id")
+        if arguments[0] != self._data_id.encode():
+            raise CommandError(f"this node does not have the data '{printable(arguments[0])}'")
+        if not self.was_removed:  # until then the cluster may need its log and its vote
+            raise CommandError(NOT_REMOVED, code="TRYAGAIN")
+        self.is_healing_ordered = True
