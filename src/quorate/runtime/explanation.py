@@ -185,6 +185,12 @@ def _describe_outage(
     # A voter that other nodes are connected to is running, even if this machine cannot reach it.
     running = {link.to for status in members for link in status.links if link.is_up} & voters.keys()
     running -= answering.keys() | wiped.keys()
+    other_lines += [
+        f"node {node} is connected to other nodes, but does not answer this machine ({trouble}): "
+        "see in its log whether its process or its disk hangs"
+        for node in sorted(running)
+        if "did not answer" in (trouble := troubles.get(voters[node].client_address, ""))
+    ]
     silent = [m for m in voters.values() if m.id not in {*answering, *wiped, *running}]
     needed = len(voters) // 2 + 1
     is_cut = any(_is_cut_off(member, members, troubles) for member in silent)

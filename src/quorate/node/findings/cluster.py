@@ -186,7 +186,7 @@ def _member_flapping(status: NodeStatus) -> Iterator[Occurrence]:
     for link in status.links:
         if status.role == "leader" and link.losses >= _FLAPPING_LOSSES:
             yield Occurrence(
-                f"it has lost its connection to node {link.to} {link.losses} times in 10 minutes",
+                f"its connection to node {link.to} was lost {link.losses} times in 10 minutes",
                 member_subject(link.to),
             )
 
