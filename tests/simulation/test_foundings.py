@@ -64,8 +64,24 @@ class Founders:
         return {self.status(node).cluster_identity for node in nodes}
 
     @property
+    def rafts(self):
+        return {node: each.node.raft for node, each in self.servers.items() if each.node}
+
+    @property
     def has_leader(self):
-        return any(each.node and each.node.raft.is_leader for each in self.servers.values())
+        return any(raft.is_leader for raft in self.rafts.values())
+
+    def kill_first_leader(self):
+        """Waits for a leader, and kills it when its first entry is on its own disk alone."""
+        while not self.has_leader:
+            self.wait(0.000_05)  # less than a message takes
+        (leader,) = (node for node, raft in self.rafts.items() if raft.is_leader)
+        self.network.cut(links_between({leader}, set(self.servers) - {leader}))
+        self.wait(0.1)
+        self.kill(leader)
+        self.network.heal()
+        assert not any(raft.last_index for raft in self.rafts.values())
+        return leader
 
     def agree_and_cut_off_node_3(self):
         """Lets all agree to a founding, of which only nodes 1 and 2 get entries."""
@@ -165,6 +181,34 @@ def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
     cluster.start(1, 2, then_s=3)
     assert len(cluster.identities(1, 2, 3) - {""}) == 1
     assert cluster.status(3).last_index > 0
+
+
+def test_a_new_directory_has_to_hear_all_members_itself():
+    """Node 3 founded again with an old hello of node 1, and node 2 took its word for that."""
+    cluster = Founders(rejoin=True)
+    cluster.start(1, 3, then_s=0.5)
+    cluster.network.cut(links_between({3}, {1, 2}))
+    cluster.start(2, then_s=2)
+    cluster.kill(1)
+    cluster.wipe(2)
+    cluster.network.heal()
+    cluster.start(2, then_s=30)
+    assert not cluster.has_leader
+    cluster.start(1, then_s=3)
+    assert cluster.has_leader
+
+
+def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
+    """It stayed with the first member that had data, and no leader was elected ever."""
+    cluster = Founders()
+    cluster.start(1, 2, then_s=10)
+    first = cluster.kill_first_leader()
+    cluster.start(3, then_s=10)
+    second = cluster.kill_first_leader()
+    cluster.wait(6)
+    cluster.start(first, then_s=3)
+    cluster.start(second, then_s=5)
+    assert cluster.has_leader
 
 
 @pytest.mark.long

@@ -10,7 +10,8 @@ the sender has data, and its `Origin`. From the hellos of the members, an empty 
 1. If a member has data, of any cluster id, the node founds nothing. It takes that member's origin,
    and follows a leader. It votes if the origin names it, and otherwise from its first entry on.
 2. If not, it waits until all members have answered. After its own time limit, which `--rejoin`
-   takes away, a majority is enough.
+   takes away, a majority is enough. Answers to another node do not count: they may be older than
+   the loss of this node's disk.
 3. It agrees to a founding that it or another member has agreed to already, if a majority of the
    named directories still answers. Without such a founding, it names all members that answer.
 
@@ -19,6 +20,10 @@ The first leader needs a majority of these directories, which makes Raft's proof
 has one history. A directory that it does not name may replace one that has acknowledged entries.
 It cannot help a candidate that lacks these entries, because it has no vote before a leader has let
 it in. A node that joins has no part in a founding; the members' list names its directory.
+
+Without the time limit, a second founding needs a majority of lost disks. Its first leader has the
+vote of a node that had stored each committed entry of the first, so of a new directory. That
+directory has heard every member say later that it is empty.
 
 **Nodes of two foundings take nothing from each other.** The rule above cannot see a member that is
 down, so a majority without data may found a second cluster after the time limit. That founding
@@ -173,19 +178,18 @@ class Founding:
         answers = self._answers(now)
         if self.members_with_data or not self._members.voters:
             return self._origin_of_data(answers)
-        everyone = len(self._members.voters)
         # An origin without this node was taken from a member with data, before a restart.
         may_omit = self._has_waited and (self.origin == NO_ORIGIN or self._names_me(self.origin))
-        is_ready = may_omit or not self.silent_members(now)
+        if self.silent_members(now) and not may_omit:
+            return self.origin
         agreed = (self.origin, *(hello.origin for hello in answers.values()))
         viable = [origin for origin in agreed if self._is_viable(origin, answers)]
         if viable:
             best = max(viable, key=lambda origin: (len(origin.founders), origin.identity))
-            is_allowed = is_ready or len(best.founders) == everyone
-            return best if is_allowed and self._names_me(best) else self.origin
+            return best if self._names_me(best) else self.origin
         founders = {node: hello.data_id for node, hello in answers.items()}
         founders[self._raft.me] = self._identity.data_id
-        if not is_ready or not self._members.is_majority(founders):
+        if not self._members.is_majority(founders):
             return self.origin
         if any(hello.has_data is None for hello in answers.values()):  # of an earlier release
             return Origin(founders=founders)
@@ -207,14 +211,17 @@ class Founding:
         )
 
     def _origin_of_data(self, answers: dict[NodeId, Hello]) -> Origin:
-        """Returns the origin of most nodes with data: only that one can have a leader for long."""
+        """Returns the origin, of those with data, that has the most votes for a leader."""
         origins = [self._origin_of(hello) for hello in answers.values() if hello.shows_data]
-        counts = Counter(origin.identity for origin in origins)
-        return max(
-            origins,
-            key=lambda origin: (counts[origin.identity], origin == self.origin),
-            default=self.origin,
-        )
+        holders = Counter(origin.identity for origin in origins)
+        empty = {node: hello.data_id for node, hello in answers.items() if not hello.shows_data}
+        empty[self._raft.me] = self._identity.data_id
+
+        def rank(origin: Origin) -> tuple[int, str, bool]:
+            votes = holders[origin.identity] + len(empty.items() & origin.founders.items())
+            return votes, origin.identity, origin == self.origin  # all nodes break a tie alike
+
+        return max(origins, key=rank, default=self.origin)
 
     def _origin_of(self, hello: Hello) -> Origin:
         """Returns the origin of a node, also of one of an earlier release that this one names."""

@@ -247,12 +247,11 @@ class FoundingWorld:
         holders = {
             server: node.founding.origin for server, node in nodes.items() if node.founding.has_data
         }
-        has_one = len({origin.identity for origin in holders.values()}) == 1
         for origin in holders.values():
             able = [
                 server
                 for server in self._servers
-                if (holders[server] == origin if server in holders else has_one)
+                if holders.get(server, origin) == origin
                 and (
                     origin.founders.get(server.id) == server.disk.data_id
                     or (server in holders and not self._history.has_lost_disk(server.id))
