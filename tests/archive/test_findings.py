@@ -1,8 +1,12 @@
 """Findings about the archive on real nodes, each from its beginning to its end."""
 
+import os
 import shutil
+import sys
+from pathlib import Path
 
 import pytest
+from tests.archive import short_retention
 from tests.archive.s3_server import bucket, minio
 from tests.archive.test_archiving import (
     SMALL_LOG,
@@ -16,6 +20,8 @@ from tests.cli.running import quorate
 from tests.integration.conftest import machines, start_cluster
 from tests.integration.eventually import eventually
 from tests.integration.findings import Observer
+
+from quorate import Clerk
 
 __all__ = ["bucket", "machines", "minio", "start_cluster"]
 
@@ -36,6 +42,10 @@ def swap(cluster, folder, *, away, back=None):
             folder.mkdir()
         else:
             back.rename(folder)
+
+
+def first_of(piece):
+    return int(piece.name.split("-")[1])
 
 
 def test_share_that_comes_back_gets_what_was_written_meanwhile(start_cluster, tmp_path):
@@ -187,3 +197,100 @@ def test_restored_cluster_without_an_archive(start_cluster, machines, tmp_path):
     node.start(f"--archive={folder}")
     eventually(lambda: (s := node.status()) and s.archive.restorable_index, "it archives")
     assert "archive" not in observer.sees_end("archive-stopped")
+
+
+def test_objects_that_are_written_again_do_not_end_a_loss(machines, tmp_path):
+    """The node copied its snapshot below the mount point, and took that for the share's return."""
+    node, folder, share = machines.new(1), tmp_path / "mount", tmp_path / "share"
+    options = ("--initialize=c", f"--member=1={node.peer},{node.client}", *SMALL_LOG)
+    observer = Observer(node.client, lambda: node.log)
+    node.start(*options, f"--archive={folder}")
+    eventually(lambda: (s := node.status()) and s.leader, "it leads")
+    observer.run("shell", text=f"SET key {'x' * 50_000}\n" * 20)
+    eventually(lambda: list(folder.glob("c/snapshots/*")), "the archive has a snapshot")
+    node.stop()
+    folder.rename(share)
+    node.start(*options, f"--archive={folder}")
+    observer.sees("archive-begun-anew")
+    node.stop()
+    for part in ("log", "snapshots"):  # all that a node could write again
+        shutil.copytree(share / "c" / part, folder / "c" / part, dirs_exist_ok=True)
+    node.start(*options, f"--archive={folder}")
+    eventually(lambda: (s := node.status()) and s.archive.restorable_index, "it has listed")
+    assert node.status().archive.lost_index
+    observer.sees("archive-begun-anew")
+    shutil.copytree(share, folder, dirs_exist_ok=True)
+    observer.sees_end("archive-begun-anew")
+
+
+def test_piece_that_the_present_needs_is_removed(machines, tmp_path):
+    """No later moment could be restored, and the node reported the archive as up to date."""
+    folder = tmp_path / "archive"
+    machines.serve_options = (f"--archive={folder}",)
+    (node,) = machines.found(1)
+    observer = Observer(node.client, lambda: node.log)
+
+    def archive(*values):
+        with Clerk(machines.servers) as clerk:
+            for key, value in values:
+                clerk.put(key, value)
+        index = node.status().commit_index
+        eventually(lambda: node.status().archive.restorable_index >= index, "it is archived")
+        return max(folder.rglob("*.log"))
+
+    archive(*[("large", os.urandom(300_000))] * 2)  # later writes are not worth another snapshot
+    observer.run("snapshot")
+    eventually(lambda: list(folder.glob("c/snapshots/*")), "the archive has a snapshot")
+    hole, _ = archive(("a", "1")), archive(("b", "2"))
+    hole.unlink()
+    eventually(lambda: list(folder.rglob(f"*-{first_of(hole):016d}-*")), "the log fills it")
+    check_is_whole(folder)
+    assert "finding archive" not in node.log
+
+    hole, _ = archive(("a", "3")), archive(("b", "4"))
+    node.stop()
+    node.start(*SMALL_LOG)
+    machines.wait_until_serving([node])
+    archive(*[("c", "x" * 10_000)] * 3)
+    observer.run("snapshot")  # the log drops the entries of that piece
+    node.stop()
+    hole.unlink()
+    node.start()
+    assert f"index {first_of(hole)} to " in observer.sees("archive-gap")
+    assert f"gap: index {first_of(hole)} to " in quorate("verify", folder).stdout.decode()
+
+
+def test_removal_of_old_objects_fails_and_is_no_loss_when_it_works(machines, tmp_path):
+    folder = tmp_path / "archive"
+    folder.mkdir()
+    (folder / "locked").touch()
+    machines.program = (sys.executable, "-P", short_retention.__file__)
+    machines.serve_options = (*SMALL_LOG, f"--archive={folder}")
+    nodes = machines.found(3)
+
+    def write_some():
+        with Clerk(machines.servers) as clerk:
+            clerk.put("key", "x" * 20_000)
+
+    def failing():
+        write_some()
+        return next((m for m in nodes if "finding archive-failing" in m.log), None)
+
+    writer = eventually(failing, "a removal fails")
+    observer = Observer(writer.client, lambda: writer.log)
+    assert "cannot remove old objects" in observer.sees("archive-failing")
+    absent = next(m for m in nodes if m is not writer)
+    absent.stop()
+    (folder / "locked").unlink()
+    known = {*folder.glob("c/snapshots/*"), *folder.rglob("*.log")}
+    observer.sees_end("archive-failing", write_some)
+    eventually(lambda: write_some() or not any(map(Path.exists, known)), "all of them are removed")
+    absent.start()
+    index = writer.status().commit_index
+
+    def archives():
+        return [status.archive for status in machines.statuses(nodes)]
+
+    eventually(lambda: sum(a.restorable_index >= index for a in archives()) == 3, "all have listed")
+    assert not any(each.lost_index or each.gaps for each in archives())
+    assert not any("begun-anew" in m.log or "archive-gap" in m.log for m in nodes)

@@ -10,9 +10,9 @@ from quorate.archive.archive import Archive, find_archive
 from quorate.archive.gaps import find_gaps
 from quorate.archive.memory import (
     ArchiveMemory,
+    find_loss,
     is_back,
     load_memory,
-    missing_witnesses,
     save_memory,
 )
 from quorate.archive.names import ArchivedSnapshot
@@ -47,9 +47,9 @@ def test_gap_ends_when_the_moments_before_it_are_removed():
 def test_loss_lasts_until_all_that_was_missing_is_back():
     archived = Archived(pieces=[(4, 9)], snapshots=[3])
     memory = ArchiveMemory("here", reached=9).with_witnesses(archived.snapshots + archived.pieces)
-    assert missing_witnesses(archived.archive, memory.witnesses, keep_ms=None) == ()
+    assert find_loss(archived.archive, memory, keep_ms=None) is None
     archived.store.contents.clear()
-    lost = memory.with_loss(missing_witnesses(archived.archive, memory.witnesses, keep_ms=None))
+    lost = memory.with_loss(find_loss(archived.archive, memory, keep_ms=None))
     disk = MemoryDisk()
     save_memory(disk, lost)
     assert load_memory(disk) == lost
@@ -61,13 +61,45 @@ def test_loss_lasts_until_all_that_was_missing_is_back():
     assert lost.before_loss() == memory
 
 
+def test_only_the_marker_tells_a_returned_archive_from_one_that_is_begun_anew():
+    """A snapshot that was copied again ended the loss, when the last piece was a day old."""
+    archived = Archived(pieces=[(4, 9)], snapshots=[3])
+    archived.archive.add_marker("markers/a")
+    memory = ArchiveMemory("here", marker="markers/a")
+    memory = memory.with_witnesses(archived.snapshots + archived.pieces)
+    archived.store.contents.clear()
+    loss = find_loss(archived.archive, memory, keep_ms=None)
+    assert not memory.with_loss(loss).marker
+    date_ms = archived.add_snapshot(3).date_ms
+    for index, days in ((10, 1), (20, 2)):
+        later = ArchivedSnapshot(index, date_ms + days * DAY_MS, WRITER, 0)
+        archived.store.contents[f"c/{later.name}"] = b""
+    assert not is_back(archived.archive, loss, keep_ms=None)
+    archived.archive.remove(archived.snapshots)  # as the other nodes do in the share meanwhile
+    archived.archive.add_marker("markers/a")
+    assert is_back(archived.archive, loss, keep_ms=None)
+
+
+@pytest.mark.parametrize("snapshots", [[], [3]])
+def test_thorough_listing_notices_a_hole_before_the_last_piece(snapshots):
+    archived = Archived(pieces=[(1, 5), (6, 9), (10, 12)], snapshots=snapshots)
+    view = ArchiveView().with_listing(list_end(archived.archive, None, log_start=0))
+
+    def listing(**options):
+        return list_end(archived.archive, view.bookmark(log_start=0), log_start=0, **options)
+
+    assert listing(is_thorough=True) == listing()
+    archived.archive.remove(archived.pieces[1:2])
+    assert view.with_listing(listing(is_thorough=True)).restorable_index == 5
+
+
 @pytest.mark.parametrize(("span_ms", "is_lost"), [(DAY_MS, False), (DAY_MS - 1, True)])
 def test_removal_of_old_objects_while_a_node_was_down_is_no_loss(span_ms, is_lost):
     archived = Archived(pieces=[(1, 5)])
-    witnesses = ArchiveMemory("here").with_witnesses(archived.pieces).witnesses
+    memory = ArchiveMemory("here").with_witnesses(archived.pieces)
     snapshots = (ArchivedSnapshot(10, 0, WRITER, 0), ArchivedSnapshot(20, span_ms, WRITER, 0))
     archived.store.contents = {f"c/{each.name}": b"" for each in snapshots}
-    assert bool(missing_witnesses(archived.archive, witnesses, keep_ms=7 * DAY_MS)) == is_lost
+    assert bool(find_loss(archived.archive, memory, keep_ms=7 * DAY_MS)) == is_lost
 
 
 def test_loss_of_the_first_piece_is_noticed_while_there_is_no_snapshot():

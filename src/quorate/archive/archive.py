@@ -70,7 +70,7 @@ class Archive:
         return any(self.pieces_between(1, 1))
 
     def has(self, name: str) -> bool:
-        """Whether the piece or snapshot of this name exists."""
+        """Whether the piece, snapshot or marker of this name exists."""
         following = self._objects(name[: name.index("/") + 1], name[:-1])
         return any(found.name == name for found in islice(following, 1))
 
@@ -115,6 +115,10 @@ class Archive:
         """Writes the object by which readers find the archive."""
         label = msgspec.json.encode(_Label(self.cluster_id)) + b"\n"
         self._store.put(self._folder + names.LABEL, ReadableBytes(label))
+
+    def add_marker(self, name: str) -> None:
+        """Writes an object of which only the name counts; see `memory`."""
+        self._store.put(self._folder + name, ReadableBytes(b"\n"))
 
     def claim(self, origin: Origin) -> bool:
         """Stores a cluster's origin; returns False if the archive belongs to another founding.

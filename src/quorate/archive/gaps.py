@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from quorate.archive.archive import Archive
-from quorate.archive.runs import Runs
+from quorate.archive.runs import runs_of
 
 
 class Gap(NamedTuple):
@@ -19,9 +19,7 @@ def find_gaps(archive: Archive, *, after: int, until: int) -> list[Gap]:
     Where old objects were removed, the time before the first snapshot is no gap.
     """
     snapshots = [snapshot.last for snapshot in archive.snapshots() if snapshot.last <= until]
-    runs = Runs()
-    for piece in archive.pieces_between(after + 1, until):
-        runs.add(piece.first, piece.last)
+    runs = runs_of(archive.pieces_between(after + 1, until))
     gaps, reach = [], runs.reach(after)
     for index in snapshots:
         if index > reach + 1:

@@ -2,6 +2,10 @@
 
 An empty folder may be a new archive, or a share that is not mounted. Only a node that has seen
 objects there can tell. So it remembers some of them, the *witnesses*, and looks for them again.
+
+Their return does not prove that the share is back: a node that begins anew may write them again,
+under their old names. So each node also leaves a *marker* with a random name, and chooses another
+name after a loss.
 """
 
 from collections.abc import Iterable
@@ -31,14 +35,15 @@ class Witness(NamedTuple):
 
 
 class Loss(msgspec.Struct, frozen=True):
-    """Objects have disappeared. The archive is back when all `missing` ones are.
+    """Objects have disappeared. The archive is back when all `missing` ones and the `marker` are.
 
-    `reached` and `gaps` are those of the memory at that time.
+    `reached` and `gaps` are those of the memory at that time. `marker` is empty if it was not lost.
     """
 
     missing: tuple[Witness, ...]
     reached: int
     gaps: tuple[Gap, ...]
+    marker: str = ""
 
     @property
     def last_index(self) -> int:
@@ -52,6 +57,7 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
     Attributes:
         location: of the cluster's part.
         witnesses: the object with which the latest moment begins, and the last piece.
+        marker: its name; empty until it is written.
         reached: the latest moment that was restorable; gaps are known up to there.
         gaps: those that were not acknowledged.
         loss: the first one that was not acknowledged.
@@ -59,6 +65,7 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
 
     location: str
     witnesses: tuple[Witness, ...] = ()
+    marker: str = ""
     reached: int = 0
     gaps: tuple[Gap, ...] = ()
     loss: Loss | None = None
@@ -67,21 +74,30 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
         witnesses = (Witness(part.name, part.last) for part in parts if part is not None)
         return replace(self, witnesses=tuple(dict.fromkeys(witnesses)))
 
-    def with_loss(self, missing: tuple[Witness, ...]) -> "ArchiveMemory":
-        loss = self.loss or Loss(missing, self.reached, self.gaps)
-        return ArchiveMemory(self.location, gaps=self.gaps, loss=loss)
+    def with_loss(self, loss: Loss) -> "ArchiveMemory":
+        return ArchiveMemory(self.location, gaps=self.gaps, loss=self.loss or loss)
 
     def before_loss(self) -> "ArchiveMemory":
         """Returns the memory for an archive that is back. A loss that was acknowledged stays so."""
-        if self.loss is None:
+        loss = self.loss
+        if loss is None:
             return self
-        return ArchiveMemory(self.location, self.loss.missing, self.loss.reached, self.loss.gaps)
+        return ArchiveMemory(self.location, loss.missing, reached=loss.reached, gaps=loss.gaps)
 
     def with_gaps(self, gaps: Iterable[Gap]) -> "ArchiveMemory":
         return replace(self, gaps=tuple(sorted(set(gaps))[-MAX_GAPS:]))
 
 
-def missing_witnesses(
+def find_loss(archive: Archive, memory: ArchiveMemory, *, keep_ms: int | None) -> Loss | None:
+    """Returns None unless a witness is gone."""
+    missing = _missing_witnesses(archive, memory.witnesses, keep_ms=keep_ms)
+    if not missing:
+        return None
+    has_lost_marker = memory.marker and not archive.has(memory.marker)
+    return Loss(missing, memory.reached, memory.gaps, memory.marker if has_lost_marker else "")
+
+
+def _missing_witnesses(
     archive: Archive, witnesses: Iterable[Witness], *, keep_ms: int | None
 ) -> tuple[Witness, ...]:
     """Returns those that are gone, unless `--archive-keep-days` may have removed them."""
@@ -94,8 +110,9 @@ def missing_witnesses(
 
 def is_back(archive: Archive, loss: Loss, *, keep_ms: int | None) -> bool:
     """Whether the archive has the lost objects again; old ones may have been removed since."""
-    is_any_there = any(archive.has(witness.name) for witness in loss.missing)
-    return is_any_there and not missing_witnesses(archive, loss.missing, keep_ms=keep_ms)
+    proofs = [loss.marker] if loss.marker else [witness.name for witness in loss.missing]
+    is_proven = any(map(archive.has, proofs))
+    return is_proven and not _missing_witnesses(archive, loss.missing, keep_ms=keep_ms)
 
 
 def save_memory(disk: Disk, memory: ArchiveMemory | None) -> None:

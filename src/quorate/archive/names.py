@@ -2,6 +2,7 @@
 
     archive.json
     origins/5d41402abc4b2a76b9719d911017c592.json
+    markers/7d793037a0760186
     log/00000000/0012/0000000000124711-0000000000124650-e13fe0ff.log
     snapshots/0000000000120000-20261225T213522.123Z-e13fe0ff.snapshot
 
@@ -20,6 +21,7 @@ from quorate.archive.object_store import StoredObject
 
 LABEL = "archive.json"
 ORIGINS = "origins/"
+MARKERS = "markers/"
 LOG = "log/"
 SNAPSHOTS = "snapshots/"
 

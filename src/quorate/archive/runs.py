@@ -1,6 +1,9 @@
 """Which entries some pieces hold, as runs without a gap."""
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+
+from quorate.archive.names import Piece
 
 
 class Runs:
@@ -26,3 +29,10 @@ class Runs:
     def last(self) -> int:
         """The greatest index; 0 if there is none."""
         return self._lasts[-1] if self._lasts else 0
+
+
+def runs_of(pieces: Iterable[Piece]) -> Runs:
+    runs = Runs()
+    for piece in pieces:
+        runs.add(piece.first, piece.last)
+    return runs

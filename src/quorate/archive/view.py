@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from quorate.archive.archive import Archive
 from quorate.archive.names import ArchivedSnapshot, Piece
-from quorate.archive.runs import Runs
+from quorate.archive.runs import Runs, runs_of
 
 MAX_PIECES_PER_SNAPSHOT = 10_000
 """After this many pieces the archive gets a snapshot, however small they are: each is a request
@@ -41,6 +41,7 @@ class Bookmark(NamedTuple):
     piece: Piece | None
     first_piece: Piece | None
     """Without a snapshot, every moment needs the piece with entry 1."""
+    restorable_index: int
 
     def with_written(self, piece: Piece) -> "Bookmark":
         """Takes in a piece of this node, so that the loss of a new archive is noticed too."""
@@ -48,22 +49,19 @@ class Bookmark(NamedTuple):
         return self._replace(piece=self.piece or piece, first_piece=first_piece)
 
 
-def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> Listing:
+def list_end(
+    archive: Archive, bookmark: Bookmark | None, *, log_start: int, is_thorough: bool = False
+) -> Listing:
     """Lists what is new since a bookmark; all that a node needs if objects have disappeared.
 
     Args:
         archive: it may be slow.
         bookmark: None for a first listing.
         log_start: the node's log begins after this index.
+        is_thorough: whether to check all pieces after the snapshot, and not only the last one.
     """
-    if bookmark is not None:
-        known = bookmark.snapshot
-        snapshots = archive.snapshots(ending_from=0 if known is None else known.last)
-        pieces = list(archive.pieces(ending_from=bookmark.ending_from))
-        first = bookmark.first_piece
-        has_beginning = known in snapshots if known else first is None or archive.has(first.name)
-        if has_beginning and bookmark.piece in (None, *pieces):
-            return Listing(False, 0, max(snapshots, default=None), pieces)
+    if bookmark is not None and (news := _list_news(archive, bookmark, is_thorough=is_thorough)):
+        return news
     snapshot = max(archive.snapshots(), default=None)
     if snapshot is None:
         return Listing(True, 0, None, list(archive.pieces()))
@@ -71,6 +69,23 @@ def list_end(archive: Archive, bookmark: Bookmark | None, *, log_start: int) -> 
     floor = snapshot.last if oldest is None else min(snapshot.last, oldest.first - 1)
     pieces = list(archive.pieces(ending_from=min(log_start, snapshot.last)))
     return Listing(True, floor, snapshot, pieces)
+
+
+def _list_news(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) -> Listing | None:
+    """Returns None if objects have disappeared."""
+    known, first = bookmark.snapshot, bookmark.first_piece
+    snapshot_index = 0 if known is None else known.last
+    snapshots = archive.snapshots(ending_from=snapshot_index)
+    ending_from = min(snapshot_index, bookmark.ending_from) if is_thorough else bookmark.ending_from
+    pieces = list(archive.pieces(ending_from=ending_from))
+    if is_thorough:
+        is_intact = runs_of(pieces).reach(snapshot_index) >= bookmark.restorable_index
+    else:
+        is_intact = known is not None or first is None or archive.has(first.name)
+    if not is_intact or known not in (None, *snapshots) or bookmark.piece not in (None, *pieces):
+        return None
+    news = [piece for piece in pieces if piece.last >= bookmark.ending_from]
+    return Listing(False, 0, max(snapshots, default=None), news)
 
 
 class ArchiveView:
@@ -120,7 +135,8 @@ class ArchiveView:
         ending_from = min(self.restorable_index, self.logged_index(log_start=log_start))
         piece = self.last_piece
         is_listed = piece is not None and piece.last >= ending_from
-        return Bookmark(ending_from, self.snapshot, piece if is_listed else None, self._first_piece)
+        last = piece if is_listed else None
+        return Bookmark(ending_from, self.snapshot, last, self._first_piece, self.restorable_index)
 
     def logged_index(self, *, log_start: int) -> int:
         """Returns up to where the archive has what it needs of a log that begins after an index."""
@@ -147,9 +163,13 @@ class ArchiveView:
         return self.restorable_index < log_start
 
     @property
+    def pieces_since_snapshot(self) -> int:
+        return len(self._since_snapshot)
+
+    @property
     def has_many_pieces(self) -> bool:
         """Whether the node should take a snapshot for the archive."""
-        return len(self._since_snapshot) >= MAX_PIECES_PER_SNAPSHOT
+        return self.pieces_since_snapshot >= MAX_PIECES_PER_SNAPSHOT
 
     def takes_snapshot(self, *, index: int, size: int, log_start: int) -> bool:
         """Whether to add the node's snapshot. Snapshots get no more room than the log, if possible.

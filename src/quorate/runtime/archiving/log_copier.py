@@ -8,16 +8,19 @@ from quorate.archive.clock_offset import ClockComparison
 from quorate.archive.names import writer_of
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents
-from quorate.archive.view import ArchiveView, Bookmark, list_end
+from quorate.archive.view import ArchiveView, Bookmark, Listing, list_end
 from quorate.codec.origin import Origin
 from quorate.node.node import Node
 from quorate.runtime.archiving.loss_watch import LossWatch
 from quorate.runtime.background import in_background
+from quorate.runtime.clock import monotonic_us
 
 PIECE_BYTES = 4 * 1024 * 1024
 """A piece has no more, unless it is a single entry."""
 MAX_HOLD_FOR_LOST_BYTES = 128 * 1024 * 1024
 """An archive that has disappeared may never come back, so `--archive-hold never` does not apply."""
+_PAUSE_PER_PIECE_US = 100_000
+"""Between two listings of all pieces after the newest snapshot, so that these cost little."""
 
 
 class LogCopier:
@@ -47,6 +50,7 @@ class LogCopier:
         self._replica, self._raft = node.replica, node.raft
         self._bookmark: Bookmark | None = None
         self._logged_at_listing = 0
+        self._listed_thoroughly_at_us = monotonic_us()
         self._compared_index = 0
         self._overview = node.overview
         self._labelled_as: Origin | None = None
@@ -80,9 +84,7 @@ class LogCopier:
         logged_before = self.logged_index
         if await self._losses.check_return():
             self._bookmark = None
-        listing = await in_background(
-            partial(list_end, self.archive, self._bookmark, log_start=self._raft.log_start.index)
-        )
+        listing = await self._list_end()
         if listing.is_whole:
             await self._losses.check_witnesses()
         view = self.view = self.view.with_listing(listing)
@@ -105,14 +107,27 @@ class LogCopier:
         await self._losses.check_known_gaps()
         await self._losses.follow(view)
 
+    async def _list_end(self) -> Listing:
+        now_us, log_start = monotonic_us(), self._raft.log_start.index
+        pause_us = self.view.pieces_since_snapshot * _PAUSE_PER_PIECE_US
+        is_thorough = now_us >= self._listed_thoroughly_at_us + pause_us
+        if is_thorough:
+            self._listed_thoroughly_at_us = now_us
+        return await in_background(
+            partial(
+                list_end, self.archive, self._bookmark, log_start=log_start, is_thorough=is_thorough
+            )
+        )
+
     async def add_label(self) -> None:
-        """Writes origin and label if they may be missing, which tests a standby's rights too."""
+        """Writes origin, label and marker if they may be missing. That tests a standby's rights."""
         origin = self._overview.read_origin()
         if origin == self._labelled_as:
             return
         if origin.identity and not await in_background(partial(self.archive.claim, origin)):
             self._refuse_other_cluster()
         await in_background(self.archive.add_label)
+        await self._losses.add_marker()
         self._labelled_as = origin
 
     async def write(self) -> None:
@@ -123,8 +138,6 @@ class LogCopier:
         while (logged := self.logged_index) < goal:
             last = min(goal, logged + MAX_PIECE_ENTRIES)
             entries = self._raft.committed_entries(logged + 1, last, PIECE_BYTES)
-            if self._losses.is_lost(logged + 1, entries[-1].index, self.writer):
-                entries = entries[:-1] or entries
             contents = PieceContents(entries, self.clock.offsets(first_term=entries[0].term))
             piece = await in_background(partial(self.archive.add_piece, contents, self.writer))
             self.view.add_piece(piece)

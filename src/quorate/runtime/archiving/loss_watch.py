@@ -1,13 +1,14 @@
 """Compares the archive with the node's memory of it, to notice lost objects and gaps."""
 
+import secrets
 from functools import partial
 
 from msgspec.structs import replace
 
 from quorate.archive.archive import Archive
 from quorate.archive.gaps import Gap, find_gaps
-from quorate.archive.memory import is_back, missing_witnesses
-from quorate.archive.names import Piece
+from quorate.archive.memory import find_loss, is_back
+from quorate.archive.names import MARKERS
 from quorate.archive.view import ArchiveView, Bookmark
 from quorate.runtime.archiving.memory_keeper import MemoryKeeper
 from quorate.runtime.archiving.settings import FIRST_RECHECK_S, IDLE_LISTING_S
@@ -42,10 +43,11 @@ class LossWatch:
         loss = self._keeper.memory.loss
         return None if loss is None else loss.reached
 
-    def is_lost(self, first: int, last: int, writer: str) -> bool:
-        """Whether a piece of this name would be taken for the return of the lost archive."""
-        loss, name = self._keeper.memory.loss, Piece(first, last, writer, 0).name
-        return loss is not None and any(witness.name == name for witness in loss.missing)
+    async def add_marker(self) -> None:
+        """Writes the object that tells this archive from one that is begun anew in its place."""
+        marker = self._keeper.memory.marker or MARKERS + secrets.token_hex(8)
+        await in_background(partial(self._archive.add_marker, marker))
+        self._keeper.update(replace(self._keeper.memory, marker=marker))
 
     async def check_return(self) -> bool:
         """Ends a loss if the archive is back; returns whether it is."""
@@ -59,12 +61,11 @@ class LossWatch:
 
     async def check_witnesses(self) -> None:
         """Notes a loss if a witness is gone."""
-        witnesses = self._keeper.memory.witnesses
-        missing = await in_background(
-            partial(missing_witnesses, self._archive, witnesses, keep_ms=self._keep_ms)
+        loss = await in_background(
+            partial(find_loss, self._archive, self._keeper.memory, keep_ms=self._keep_ms)
         )
-        if missing:
-            self._keeper.update(self._keeper.memory.with_loss(missing))
+        if loss is not None:
+            self._keeper.update(self._keeper.memory.with_loss(loss))
             self._noticed_at_us = monotonic_us()
 
     def note_witnesses(self, bookmark: Bookmark) -> None:
@@ -81,9 +82,12 @@ class LossWatch:
             self._keeper.update(self._keeper.memory.with_gaps(remaining))
 
     async def follow(self, view: ArchiveView) -> None:
-        """Takes in the archive's progress. A snapshot may have bridged a gap."""
+        """Takes in the archive's progress. A snapshot may have bridged a gap.
+
+        The archive also goes back, if a piece after its newest snapshot is removed.
+        """
         reached, restorable = self._keeper.memory.reached, view.restorable_index
-        if restorable <= reached:
+        if restorable == reached:
             return
         found = []
         if view.snapshot is not None and 0 < reached < view.snapshot.last - 1:

@@ -50,6 +50,8 @@ class MemoryKeeper:
         """Notes that the node archives. Another location than before is the operator's choice."""
         self._overview.former_archive = ""
         if self._memory is None or self._memory.location != location:
+            if self._memory is not None:
+                log.info("its data was archived in %s before", self._memory.location)
             self._memory = ArchiveMemory(location)
 
     @property
@@ -60,8 +62,12 @@ class MemoryKeeper:
 
     def update(self, memory: ArchiveMemory) -> None:
         before, self._memory = self.memory, memory
-        is_news = (memory.loss, memory.gaps) != (before.loss, before.gaps)
-        if is_news or len(memory.witnesses) > len(before.witnesses):
+        is_progress = (
+            (memory.loss, memory.gaps, memory.marker) == (before.loss, before.gaps, before.marker)
+            and memory.reached >= before.reached
+            and len(memory.witnesses) <= len(before.witnesses)
+        )
+        if not is_progress:
             self._is_due.set()
 
     def start(self) -> None:
