@@ -122,3 +122,28 @@ def test_files_that_are_taken_from_under_the_node(machines, tmp_path):
         problem_of(node, str(path))
         away.rename(path)
     observer.sees_end("data-files-missing")
+
+
+def test_node_is_healed_after_the_password_has_changed(machines, tmp_path):
+    """It asked for the members with the password of its start, and so refused its leader."""
+    authority, password = Authority.create(tmp_path / "tls"), tmp_path / "password"
+    password.write_text("first-secret")
+    nodes = [machines.new(node) for node in (1, 2, 3)]
+    members = [f"--member={m.node}={m.peer},{m.client}" for m in nodes]
+    options = (f"--tls-dir={authority.directory}", f"--admin-password-file={password}")
+    sick, archive = nodes[0], tmp_path / "archive"
+    for node in nodes:
+        authority.issue(f"node-{node.node}", hosts=[LOOPBACK])  # only the members' list proves it
+        node.start("--initialize=c", *members, *options, f"--archive={archive}/{node.node}")
+    login = (f"--ca={authority.ca}", f"--password-file={password}")
+    observer = Observer(sick.client, lambda: sick.log, login)
+    eventually(lambda: list(archive.glob("1/c/log/*/*/*")), "it archives")
+    observer.run("shell", text="ACL SETUSER default resetpass >second-secret\n")
+    eventually(lambda: "finding admin-password-outdated: " in sick.log, "the node reports it")
+    password.write_text("second-secret")
+    observer.sees_end("admin-password-outdated")
+    (archive / "1").rename(tmp_path / "share")
+    observer.sees("archive-begun-anew")
+    healed = observer.run("member", "heal", "1", "--force", "--timeout=30")
+    assert healed.returncode == 0, healed.stderr
+    observer.sees("archive-begun-anew")

@@ -7,7 +7,6 @@ import click
 
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.file_checks.data_directory import why_not_own
-from quorate.runtime.file_checks.next_start import NextStart
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.server import ServerConfig, check_identity
 from quorate.storage.identity import Identity
@@ -20,7 +19,7 @@ ReadOptions = Callable[[], tuple[ServerConfig, list[Path]]]
 
 
 class NextStartReader:
-    """A `ReadNextStart`.
+    """A `NextStart`.
 
     Args:
         running: the configuration of this start.
@@ -34,35 +33,36 @@ class NextStartReader:
         self._read_options = read_options
         # A pipe gives its content only once.
         self._is_repeatable = all(file.is_file() for file in files)
-        self._result = NextStart("", running.tls, running.settings.admin_password)
+        self.tls = running.tls
+        self.admin_password = running.settings.admin_password
+        self._problem = ""
         self._stamps: list[object] | None = None
         self._due_us = 0
 
-    def __call__(self, identity: Identity) -> NextStart:
-        tls = self._result.tls
-        tls_files = () if tls is None else filter(None, tls.find_files(identity.node))
+    def find_problem(self, identity: Identity) -> str:
+        if not self._files or not self._is_repeatable:
+            return ""
+        tls_files = () if self.tls is None else filter(None, self.tls.find_files(identity.node))
         stamps = [_stamp(file) for file in (*self._files, *tls_files)]
-        is_due = stamps != self._stamps or self._result.problem or monotonic_us() >= self._due_us
-        if is_due and self._files and self._is_repeatable:
+        if stamps != self._stamps or self._problem or monotonic_us() >= self._due_us:
             self._stamps, self._due_us = stamps, monotonic_us() + _READ_AGAIN_US
-            self._result = self._read(identity)
-        return self._result
+            self._problem = self._read(identity)
+        return self._problem
 
-    def _read(self, identity: Identity) -> NextStart:
+    def _read(self, identity: Identity) -> str:
         try:
             config, self._files = self._read_options()
             check_identity(config, identity)
-            problem = self._why_other_directory(config, identity) or self._why_no_tls(config)
             running = (self._running.tls, self._running.peer_address)
             if config.tls is not None and (config.tls, config.peer_address) != running:
-                NodeTls(config.tls, config.node, config.peer_address).set_cluster(
-                    identity.cluster_id
-                )
+                tls = NodeTls(config.tls, config.node, config.peer_address)
+                tls.set_cluster(identity.cluster_id)
         except click.ClickException as error:
-            return NextStart(error.format_message(), self._result.tls, None)
+            return error.format_message()
         except Exception as error:  # noqa: BLE001 - whatever ends a start must not end this node
-            return NextStart(str(error), self._result.tls, None)
-        return NextStart(problem, config.tls, config.settings.admin_password)
+            return str(error)
+        self.tls, self.admin_password = config.tls, config.settings.admin_password
+        return self._why_other_directory(config, identity) or self._why_no_tls(config)
 
     def _why_other_directory(self, config: ServerConfig, identity: Identity) -> str:
         is_same = config.data_dir == self._running.data_dir

@@ -162,9 +162,7 @@ async def _attempt(config: ServerConfig, data_id: str) -> str:
 def _access(config: ServerConfig) -> Access:
     """Returns how this node logs in, with its present certificates."""
     tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
-    return Access(
-        password=config.settings.admin_password, tls=None if tls is None else tls.as_client()
-    )
+    return Access(password=config.login_password, tls=None if tls is None else tls.as_client())
 
 
 @contextlib.contextmanager

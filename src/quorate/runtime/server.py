@@ -38,7 +38,7 @@ from quorate.runtime.clock_exchange import reading_clocks
 from quorate.runtime.connection_log import ConnectionLog
 from quorate.runtime.driver import Driver
 from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.file_checks.next_start import ReadNextStart
+from quorate.runtime.file_checks.next_start import NextStart
 from quorate.runtime.file_checks.watch import FileWatch
 from quorate.runtime.finding_log import logging_findings
 from quorate.runtime.founding import (
@@ -112,7 +112,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         exposure: what other machines can reach without protection, for a warning; empty if nothing.
         archive: None for no archive.
         memory: what the process may use; `settings` are within that.
-        read_next_start: reads the options again; None if they come from no command line.
+        next_start: reads the options again; None if they come from no command line.
     """
 
     node: NodeId
@@ -131,7 +131,13 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     exposure: str = ""
     archive: ArchiveSettings | None = None
     memory: Memory = UNKNOWN_MEMORY
-    read_next_start: ReadNextStart | None = None
+    next_start: NextStart | None = None
+
+    @property
+    def login_password(self) -> bytes | None:
+        """For other nodes: the admin password as its file has it now."""
+        present = None if self.next_start is None else self.next_start.admin_password
+        return present or self.settings.admin_password
 
     @property
     def segment_size(self) -> int:
@@ -344,7 +350,7 @@ async def _run(
     with (
         _maintaining_tls(config, tls, node, links),
         reading_clocks(node, links),
-        FileWatch(node, store, tls, config.read_next_start, connect_address).running(),
+        FileWatch(node, store, tls, config.next_start, connect_address).running(),
         logging_findings(node),
         site.serving(RunningNode(node, driver.clients, store)),
     ):
@@ -418,7 +424,7 @@ def _maintaining_tls(
 def _access(config: ServerConfig, tls: NodeTls | None) -> Access:
     """Returns how this node logs in at the client ports of other nodes."""
     context = None if tls is None else tls.as_client()
-    return Access(password=config.settings.admin_password, tls=context)
+    return Access(password=config.login_password, tls=context)
 
 
 def _node_info(

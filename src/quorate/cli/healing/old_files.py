@@ -8,6 +8,7 @@ import secrets
 from itertools import count
 from pathlib import Path
 
+from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.runtime.disk import DirectoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
@@ -34,7 +35,8 @@ def set_aside(disk: Disk, *, segment_size: int) -> str:
     with DirectoryDisk(disk.location(_UNFINISHED), create=True) as old:
         if MARK_NAME in disk.names():
             # The users stay, so that the node asks for the same logins while it has no data.
-            stay = {MARK_NAME, USERS_NAME}
+            # What it knows of its archive stays, so that a loss or a gap is still reported.
+            stay = {MARK_NAME, USERS_NAME, ARCHIVE_MEMORY_NAME}
             files = [name for name in disk.names() if Path(disk.location(name)).is_file()]
             _move([name for name in files if name not in stay], disk, old)
             _move([MARK_NAME], disk, old)

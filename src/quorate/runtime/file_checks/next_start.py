@@ -1,25 +1,24 @@
 """What a node would be started with next. The command line knows how to find that out."""
 
-from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import Protocol
 
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.storage.identity import Identity
 
 
-class NextStart(NamedTuple):
-    """The options as their files are now.
+class NextStart(Protocol):
+    """The options, as their files were when they could last be used.
 
     Attributes:
-        problem: why the node would not start with them; empty if it would.
-        tls: its settings.
-        admin_password: None if there is none, or if it is not known.
+        tls: None for plain text.
+        admin_password: None if there is none.
     """
 
-    problem: str
     tls: TlsSettings | None
     admin_password: bytes | None
 
+    def find_problem(self, identity: Identity) -> str:
+        """Reads the options again; returns why the node would not start with them, or no text.
 
-ReadNextStart: TypeAlias = Callable[[Identity], NextStart]
-"""Takes the identity of the running node. It may block."""
+        It may block.
+        """

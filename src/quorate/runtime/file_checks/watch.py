@@ -5,7 +5,6 @@ import contextlib
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeVar
 
 from quorate.kv.users import hash_password
 from quorate.node.node import Node
@@ -13,21 +12,18 @@ from quorate.node.status import FileProblem
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.file_checks.data_directory import DataDirectoryCheck
-from quorate.runtime.file_checks.next_start import NextStart, ReadNextStart
+from quorate.runtime.file_checks.next_start import NextStart
 from quorate.runtime.file_checks.peer_trust import why_distrusted
+from quorate.runtime.file_checks.repeated_check import RepeatedCheck
 from quorate.runtime.node_tls import NodeTls
 from quorate.runtime.process_setup import report_failure
 from quorate.storage.store import Store
 
 CHECK_S = 1.0
-HANG_S = 30.0
-"""A check that takes longer is a problem itself: a start would hang too."""
 PROBE_S = 300.0
 """Between handshakes with each member; only one of an earlier release does not probe by itself."""
 PROBE_AGAIN_S = 3.0
 """Between handshakes while one fails because of a certificate."""
-
-ResultT = TypeVar("ResultT")
 
 log = logging.getLogger("quorate")
 
@@ -39,7 +35,7 @@ class FileWatch:
         node: reports the results.
         store: its data directory.
         tls: None for plain text.
-        read_next_start: None if the options cannot be read again.
+        next_start: None if the options cannot be read again.
         connect_address: see `ServerEnvironment`.
     """
 
@@ -48,25 +44,25 @@ class FileWatch:
         node: Node,
         store: Store,
         tls: NodeTls | None,
-        read_next_start: ReadNextStart | None,
+        next_start: NextStart | None,
         connect_address: Callable[[str], str],
     ) -> None:
         self._node = node
         self._store = store
         self._tls = tls
-        self._read_next_start = read_next_start
+        self._next_start = next_start
         self._connect_address = connect_address
-        self._next_start = NextStart("", None if tls is None else tls.settings, None)
-        self._problems = {"data": "", "options": ""}
+        self._directory = DataDirectoryCheck(store)
+        self._lacks_users = False
+        self._data = RepeatedCheck("the directory", self._find_data_problem)
+        self._options = RepeatedCheck("its files", self._find_options_problem)
         self._distrust: dict[int, str] = {}
         node.overview.list_file_problems = self._list_problems
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Checks until the context is left."""
-        checks = [self._watch_data()]
-        if self._read_next_start is not None:
-            checks.append(self._watch_options(self._read_next_start))
+        checks = [self._watch_data(), self._watch_options()]
         if self._tls is not None:
             checks.append(self._watch_peers(self._tls))
         tasks = [asyncio.create_task(check) for check in checks]
@@ -79,54 +75,53 @@ class FileWatch:
                 task.cancel()
 
     def _list_problems(self) -> tuple[FileProblem, ...]:
-        tls = self._tls
-        is_tls_kept = tls is not None and tls.settings == self._next_start.tls
         problems = [
-            *(FileProblem(kind, text) for kind, text in self._problems.items()),
-            FileProblem("tls", tls.problem if tls is not None and is_tls_kept else ""),
+            FileProblem("data", self._data.problem),
+            FileProblem("options", self._options.problem),
+            FileProblem("tls", self._why_tls_fails()),
             FileProblem("password", self._why_password_fails()),
             *(FileProblem("peer", text, peer) for peer, text in self._distrust.items()),
         ]
         return tuple(_printable(problem) for problem in problems if problem.text)
 
+    def _why_tls_fails(self) -> str:
+        """The files in use do not matter if the options name other ones by now."""
+        tls, next_start = self._tls, self._next_start
+        if tls is None or (next_start is not None and next_start.tls != tls.settings):
+            return ""
+        return tls.problem
+
     def _why_password_fails(self) -> str:
-        password, users = self._next_start.admin_password, self._store.users
+        password = None if self._next_start is None else self._next_start.admin_password
+        users = self._store.users
         if password is None or users is None or not users.default.is_enabled:
             return ""
         hashes = users.default.passwords
         fits = hashes is None or hash_password(password) in hashes
         return "" if fits else "its admin password is not one of the user default"
 
-    async def _run_check(self, kind: str, files: str, check: Callable[[], ResultT]) -> ResultT:
-        result = in_background(check)
-        done, _ = await asyncio.wait((result,), timeout=HANG_S)
-        if not done:
-            self._problems[kind] = f"reading {files} takes more than {HANG_S:g} s"
-        return await result
+    def _find_data_problem(self) -> str:
+        problem = self._directory.find_problem()
+        self._lacks_users = not problem and self._directory.lacks_users()
+        return problem
+
+    def _find_options_problem(self) -> str:
+        next_start = self._next_start
+        return "" if next_start is None else next_start.find_problem(self._store.identity)
 
     async def _watch_data(self) -> None:
-        check, before, lacked_users = DataDirectoryCheck(self._store), "", False
-
-        def look() -> tuple[str, bool]:
-            return check.find_problem(), check.lacks_users()
-
         while True:
-            problem, lacks_users = await self._run_check("data", "the directory", look)
-            self._problems["data"], before = before and problem, problem
+            lacked_users = self._lacks_users
+            await self._data.run()
             # Only at the second look: the whole directory may be in the middle of its removal.
-            if lacked_users and lacks_users and not problem and self._store.users is not None:
+            if lacked_users and self._lacks_users and self._store.users is not None:
                 log.warning("the file `users` was removed from the data directory: it is made anew")
                 self._store.remember_users(self._store.users)
-            lacked_users = lacks_users
             await asyncio.sleep(CHECK_S)
 
-    async def _watch_options(self, read_next_start: ReadNextStart) -> None:
+    async def _watch_options(self) -> None:
         while True:
-            before = self._next_start.problem
-            read = partial(read_next_start, self._store.identity)
-            self._next_start = await self._run_check("options", "its files", read)
-            # A file may be missing or half written while it is saved, so one failure is normal.
-            self._problems["options"] = before and self._next_start.problem
+            await self._options.run()
             await asyncio.sleep(CHECK_S)
 
     async def _watch_peers(self, tls: NodeTls) -> None:
