@@ -32,7 +32,6 @@ SEEDS = {
     "simulation/torn_tail_not_cut": 19,
     "simulation/failed_sync_repeated": 15,
     "simulation/full_disk_ignored": 3,
-    "churn/late_order_executed": 18,
     "churn/two_changes_at_once": 2,
     "churn/change_committed_by_old_majority": 11,
     "churn/learners_count_in_quorum": 3,

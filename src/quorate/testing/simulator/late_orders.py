@@ -1,8 +1,13 @@
-"""Holds some of the operator's orders back, and checks that they do no harm when they arrive."""
+"""Holds some of the operator's orders back, and checks that they do no harm when they arrive.
+
+An order that is held back rarely meets a leader that could execute it. So copies of the last orders
+also arrive at the end of each run, at the server that leads then.
+"""
 
 import random
-from collections import Counter
+from collections import Counter, deque
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 
@@ -10,12 +15,18 @@ from quorate.kv.replies import ErrorReply
 from quorate.node.status import NodeStatus
 from quorate.testing.simulator.clients import Dial
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.late_requests import Command, deliver_late
+from quorate.testing.simulator.late_requests import Command, deliver_late, draw_delay_us
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.wire.resp_client import ReceivedReply
 
 _SHARES = (0.0, 0.1, 0.3)
 """Of the orders that are held back; each run has one of these."""
+_MAX_COPIES = 32
+
+
+class _Order(NamedTuple):
+    command: Command
+    given_in: tuple[int, int]
 
 
 def state_of(status: NodeStatus) -> tuple[int, int]:
@@ -34,45 +45,56 @@ class LateOrders:
         self._rng = rng
         self._counts = counts
         self._share = rng.choice(_SHARES)
-        self._given_in: list[tuple[int, int]] = []
+        self._under_way: list[_Order] = []
+        self._copies: deque[_Order] = deque(maxlen=_MAX_COPIES)
 
     def may_act(self, state: tuple[int, int]) -> bool:
         """Whether an order is under way that was given in this state of the cluster."""
-        return state in self._given_in
+        return any(order.given_in == state for order in self._under_way)
 
     @property
     def is_idle(self) -> bool:
-        return not self._given_in
+        return not self._under_way
 
     def hold_back(self, order: Command, leader: NodeStatus, address: str) -> bool:
         """Draws whether an order arrives late; returns True if it is sent from here."""
+        given = _Order(order, state_of(leader))
+        self._copies.append(given)
         if self._rng.random() >= self._share:
             return False
-        self._given_in.append(state_of(leader))
-        deliver_late(
-            [("QUORATE.STATUS",), order],
-            address,
-            partial(self._judge, order, state_of(leader)),
-            dial=self._dial,
-            scheduler=self._scheduler,
-            rng=self._rng,
-        )
+        self._deliver([given], address, draw_delay_us(self._rng))
         return True
 
-    def _judge(
-        self, order: Command, given_in: tuple[int, int], replies: list[ReceivedReply]
-    ) -> None:
-        self._given_in.remove(given_in)
-        match replies:
-            case [_, ErrorReply(code=code)]:
-                self._counts[f"late order refused: {code}"] += 1
-            case [bytes(text), _]:
-                arrived_in = state_of(msgspec.json.decode(text, type=NodeStatus))
-                if arrived_in != given_in:
+    def deliver_copies(self, leader: NodeStatus) -> None:
+        """Delivers the copies that are out of date to the leader with this status."""
+        outdated = [copy for copy in self._copies if copy.given_in != state_of(leader)]
+        self._copies.clear()
+        if outdated:
+            self._deliver(outdated, leader.client_address, delay_us=1)
+
+    def _deliver(self, orders: list[_Order], address: str, delay_us: int) -> None:
+        self._under_way += orders
+        deliver_late(
+            [("QUORATE.STATUS",), *(order.command for order in orders)],
+            address,
+            partial(self._judge, orders),
+            dial=self._dial,
+            scheduler=self._scheduler,
+            delay_us=delay_us,
+        )
+
+    def _judge(self, orders: list[_Order], replies: list[ReceivedReply]) -> None:
+        for order in orders:
+            self._under_way.remove(order)
+        for order, reply in zip(orders, replies[1:], strict=False):
+            if isinstance(reply, ErrorReply):
+                self._counts[f"late order refused: {reply.code}"] += 1
+            elif isinstance(replies[0], bytes):
+                arrived_in = state_of(msgspec.json.decode(replies[0], type=NodeStatus))
+                if arrived_in != order.given_in:
                     raise InvariantError(
-                        f"the late order {' '.join(map(str, order))} was executed: it was given "
-                        f"at (term, index of the members) {given_in}, and arrived at {arrived_in}"
+                        f"the late order {' '.join(map(str, order.command))} was executed: it was "
+                        f"given at (term, index of the members) {order.given_in}, and arrived at "
+                        f"{arrived_in}"
                     )
                 self._counts["late order still valid"] += 1
-            case _:
-                pass

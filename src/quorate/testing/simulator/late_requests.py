@@ -16,6 +16,10 @@ OnEnd = Callable[[list[ReceivedReply]], None]
 """Takes the replies that have arrived; some or all may be missing."""
 
 
+def draw_delay_us(rng: random.Random) -> int:
+    return rng.randrange(1, rng.choice(_DELAYS_US))
+
+
 def deliver_late(
     commands: list[Command],
     address: str,
@@ -23,14 +27,14 @@ def deliver_late(
     *,
     dial: Dial,
     scheduler: Scheduler,
-    rng: random.Random,
+    delay_us: int,
 ) -> None:
-    """Sends commands to a server after a random time, once."""
+    """Sends commands to a server after a delay, once."""
 
     def deliver() -> None:
         _Delivery(commands, address, on_end, dial, scheduler)
 
-    scheduler.after(rng.randrange(1, rng.choice(_DELAYS_US)), deliver)
+    scheduler.after(delay_us, deliver)
 
 
 class _Delivery:

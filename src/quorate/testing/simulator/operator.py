@@ -188,6 +188,8 @@ class Operator:
         lost = next((m for m in status.members if not self._has_its_data(m)), None)
         if lost is None:
             self._is_done = self._stopped and status.configuration_is_committed
+            if self._is_done:
+                self._late.deliver_copies(status)
             return None
         if not self._stopped:
             self._set_goal("add", NodeId(lost.id))

@@ -11,7 +11,7 @@ from typing import Any
 from quorate.kv.replies import ErrorReply
 from quorate.ordered.steps import Connect, Exchange, Pause, Step, StepResult, Words
 from quorate.testing.simulator.clients import Dial
-from quorate.testing.simulator.late_requests import deliver_late
+from quorate.testing.simulator.late_requests import deliver_late, draw_delay_us
 from quorate.testing.simulator.scheduler import Scheduler
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
@@ -85,7 +85,7 @@ class RedisLink:
                 self._count_arrival,
                 dial=self._dial,
                 scheduler=self._scheduler,
-                rng=self._rng,
+                delay_us=draw_delay_us(self._rng),
             )
             socket.stream.close()
         else:
