@@ -69,20 +69,34 @@ def test_own_cluster_is_used_while_it_serves(origin):
         assert site.connection(pin).call("INCR n") == [number]
 
 
-def test_unrelated_cluster_is_an_error_but_not_for_a_new_client():
+def test_unrelated_cluster_is_an_error():
+    """A program with a client for each request once changed over during an outage."""
     site = Site(UNRELATED)
     old = site.connection()
     old.call("INCR n")
     crash_all(site.own)
     with pytest.raises(WrongClusterError, match="other:1 belongs to cluster"):
         old.call("INCR n")
-    assert site.connection(ClusterPin()).call("INCR n") == [1]
-    with pytest.raises(WrongClusterError):
-        site.connection().call("GET n")
+    for pin in (site.pin, ClusterPin()):  # the same pool, and a new one
+        with pytest.raises(WrongClusterError):
+            site.connection(pin).call("GET n")
     repair(site.own)
     site.own.run_until_led()
     set_origin(site.own, OWN)
     assert old.call("INCR n") == [2]
+
+
+def test_only_a_new_client_takes_a_cluster_that_was_founded_in_the_place_of_the_last():
+    site = Site(UNRELATED)
+    old = site.connection()
+    old.call("INCR n")
+    crash_all(site.other)
+    crash_all(site.own)
+    site.own = started()
+    set_origin(site.own, Origin(identity="anew"))
+    assert site.connection(ClusterPin()).call("INCR n") == [1]
+    with pytest.raises(WrongClusterError, match="under the same name"):
+        site.connection().call("GET n")
 
 
 def test_all_connections_follow_a_successor_and_watched_keys_count_as_changed():

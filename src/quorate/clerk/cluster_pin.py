@@ -27,15 +27,15 @@ class ClusterPin:
         moves: how often the client has followed a successor. What it has learned of sessions and
             indices holds only while this number stays.
         served_at: when the cluster was last seen to serve, in microseconds.
-        is_tentative: whether the client has only taken the cluster over from an earlier client. If
-            that cluster is gone, this client takes any other.
+        replaceable_at: the addresses of the cluster, as long as the client has it only from an
+            earlier client. If the cluster is gone, this client takes any that has one of them.
     """
 
     def __init__(self, *, follows: bool = True) -> None:
         self.follows = follows
         self.moves = 0
         self.served_at = 0
-        self.is_tentative = False
+        self.replaceable_at: Collection[str] = ()
         self._clusters: dict[int, ClusterIdentity] = {}  # by `moves`; `setdefault` is atomic
 
     @property
@@ -43,10 +43,12 @@ class ClusterPin:
         """The present cluster; None before a node has answered."""
         return self._clusters.get(self.moves)
 
-    def suggest(self, cluster: ClusterIdentity | None) -> None:
-        """Prefers the cluster of an earlier client with the same addresses, if there is no pin."""
+    def suggest(self, cluster: ClusterIdentity | None, addresses: Collection[str]) -> None:
+        """Pins the cluster that an earlier client has used at these addresses, unless pinned."""
         if cluster is not None and self.cluster is None:
-            self.is_tentative = self._clusters.setdefault(0, cluster) is cluster
+            self.replaceable_at = addresses
+            if self._clusters.setdefault(0, cluster) is not cluster:  # another thread was first
+                self.replaceable_at = ()
 
     def admits(self, cluster: ClusterIdentity) -> bool:
         """Whether a node of this cluster may be used. The first cluster is pinned."""
@@ -56,7 +58,7 @@ class ClusterPin:
             return False
         if cluster.identity and not own.is_always_known:
             self._clusters[moves] = cluster
-        self.is_tentative = False
+        self.replaceable_at = ()
         return True
 
     def follow(self, successor: ClusterIdentity, *, after_moves: int) -> None:
@@ -114,7 +116,7 @@ class ClusterSearch:
             assert own is not None
             self._others[address] = cluster
             self.note_failure(address, now)
-            if self._may_follow(cluster, own) and self._is_gone(known, now):
+            if self._may_follow(address, cluster, own) and self._is_gone(known, now):
                 pin.follow(cluster, after_moves=moves)
                 self._failed_at.clear()
                 self._others.clear()
@@ -130,21 +132,23 @@ class ClusterSearch:
         own = self.pin.cluster
         if not self._others or own is None or not self._is_gone(known, now):
             return None
-        if any(self._may_follow(cluster, own) for cluster in self._others.values()):
+        if any(self._may_follow(*found, own) for found in self._others.items()):
             return None
         address = next((address for address in self._given if address in self._others), None)
         if address is None:
             return None
         other = self._others.pop(address)
         self._others.clear()
+        is_namesake = other.cluster_id == own.cluster_id
+        remark = ", which was founded separately under the same name" if is_namesake else ""
         return WrongClusterError(
-            f"no node of cluster {own} serves, which this client has used, and {address} belongs "
-            f"to cluster {other}: correct the addresses, or make a new client if you mean that "
-            "cluster"
+            f"this program has used cluster {own}, of which no node serves, and {address} belongs "
+            f"to cluster {other}{remark}: correct the addresses. If you mean that cluster, restart "
+            "the program, or make a new client with the addresses of that cluster only"
         )
 
-    def _may_follow(self, cluster: ClusterIdentity, own: ClusterIdentity) -> bool:
-        return self.pin.is_tentative or (self.pin.follows and cluster.succeeds(own))
+    def _may_follow(self, address: str, cluster: ClusterIdentity, own: ClusterIdentity) -> bool:
+        return address in self.pin.replaceable_at or (self.pin.follows and cluster.succeeds(own))
 
     def _is_gone(self, known: Collection[str], now: int) -> bool:
         served_at = self.pin.served_at

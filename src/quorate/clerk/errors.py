@@ -51,7 +51,8 @@ class TlsError(AccessError):
 class WrongClusterError(NotExecutedError):
     """No node of the client's cluster serves, and another cluster answers at one of its addresses.
 
-    The client goes on when its own cluster serves again. To use the other one, make a new client.
+    The client goes on when its own cluster serves again. To use the other one, make a new client
+    with the addresses of that cluster only.
     """
 
 

@@ -51,12 +51,14 @@ class KnownCluster:
         given: the addresses from the program.
         preferred: the address to try first.
         identity: of the cluster that a client has used last; None before a node has answered.
+        found_at: the addresses of that cluster: its members', and the one that was used last.
     """
 
     def __init__(self, given: tuple[str, ...]) -> None:
         self.given = given
         self.preferred = given[0]
         self.identity: ClusterIdentity | None = None
+        self.found_at: tuple[str, ...] = ()
         self._idle: dict[bytes, IdleSessions] = {}
         self._process = 0
         self._members: tuple[int, list[str]] = (0, [])
@@ -79,6 +81,7 @@ class KnownCluster:
         known = self.identity
         if known is None or not known.matches(cluster) or index >= self._members[0]:
             self._members = (index, members)
+        self.found_at = (address, *self._members[1])
         self.identity, self.preferred = cluster, address
 
     def idle_sessions(self, user: bytes) -> IdleSessions:

@@ -193,7 +193,7 @@ class Route:
         told = replies.pop() if self._tells_identity else replies[-1]
         if isinstance(told, Exception) and is_of_earlier_release(told):
             self._tells_identity, told = False, replies[-1]
-        self._pin.suggest(self._cluster.identity)
+        self._pin.suggest(self._cluster.identity, self._cluster.found_at)
         refusal = next((reply for reply in (*replies, told) if isinstance(reply, Exception)), None)
         is_too_old = "unknown command" in str(refusal)
         if refusal is not None and not (is_too_old and told is None):  # no data, so no level
