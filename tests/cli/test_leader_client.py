@@ -82,6 +82,20 @@ async def test_a_hanging_server_leaves_time_for_the_order():
         assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
 
 
+async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
+    """The command once said "no leader found", although the order might have been executed."""
+    async with fake_servers(1) as (server,):
+        let_lead([server], server)
+        client = LeaderClient([server.address], timeout_s=2)
+
+        def hang(_status):
+            server.statuses, server.reply = [], b""
+
+        with pytest.raises(CommandFailure, match="may still take effect") as it:
+            await client.order(["REMOVE", 2], lambda _status: False, hang)
+        assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
+
+
 @pytest.mark.parametrize("hangs_at_the_order", [False, True])
 async def test_the_timeout_is_kept(hangs_at_the_order):
     began = time.perf_counter()

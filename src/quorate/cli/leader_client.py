@@ -206,13 +206,14 @@ class LeaderClient:
             f"{self._timeout_s:g} s, but may still take effect: check with `{check_with}`"
         )
         while True:
-            status = await self.status(complaint=complaint if is_accepted else "")
+            may_act = is_accepted or self._is_unanswered
+            status = await self.status(complaint=complaint if may_act else "")
             watch(status)
             if is_done(status):
                 return status
             present = None if member is None else member_of(status, member.id)
             if member is not None and present is not None and present.data_id != member.data_id:
-                if not member.data_id and not (is_accepted or self._is_unanswered):
+                if not member.data_id and not may_act:
                     member = present  # a first member has reported its data id
                 elif status.configuration_is_committed:
                     raise CommandFailure(
