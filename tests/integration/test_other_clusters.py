@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 import subprocess
 
 import pytest
@@ -11,6 +12,8 @@ from tests.integration.test_recover import own_options, run, serving
 
 import quorate
 import quorate.asyncio
+from quorate.cli.one_cluster import check_one_cluster
+from quorate.runtime.access import ANONYMOUS
 from quorate.runtime.local_cluster import QUORATE
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -125,3 +128,13 @@ def test_commands_refuse_servers_of_two_clusters(start_cluster, tmp_path):
         )
         assert "give --servers of one cluster only" in ended.stderr, command
         assert ended.returncode == (command != ["status"]), command
+
+
+def test_commands_try_a_server_last_that_has_not_told_its_cluster(start_cluster):
+    (known,) = start_cluster(nodes=1).servers
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        silent = f"127.0.0.1:{listener.getsockname()[1]}"
+        eventually(
+            lambda: check_one_cluster([silent, known], ANONYMOUS) == (known, silent),
+            "the node answers in time",
+        )

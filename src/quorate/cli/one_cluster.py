@@ -13,7 +13,7 @@ from quorate.runtime.ask import NoAnswerError, ServerConnection, cluster_of
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
 
 _ANSWER_TIMEOUT_S = 0.5
-"""A node that hangs delays the command by this much. It is checked if the command uses it."""
+"""A node that hangs delays the command by this much."""
 
 
 def common_cluster(given: Iterable[NodeStatus | None]) -> ClusterIdentity | None:
@@ -32,15 +32,23 @@ def only_cluster(
     return [s for s in statuses if s and cluster and cluster.matches(cluster_of(s))]
 
 
-def check_one_cluster(servers: Sequence[str], access: Access) -> None:
-    """Raises `CommandFailure` if servers of several clusters answer. It needs no permission."""
+def check_one_cluster(servers: Sequence[str], access: Access) -> tuple[str, ...]:
+    """Raises `CommandFailure` if servers of several clusters answer. It needs no permission.
+
+    Returns:
+        The servers in the order in which to try them. Those that have not answered come last: they
+        may hang, or belong to another cluster.
+    """
 
     async def ask_all() -> list[ClusterIdentity | None]:
         return await asyncio.gather(*(_ask_cluster(server, access) for server in servers))
 
-    if len(servers) > 1:
-        answers = zip(servers, asyncio.run(ask_all()), strict=True)
-        _common({server: cluster for server, cluster in answers if cluster is not None})
+    if len(servers) == 1:
+        return tuple(servers)
+    answers = zip(servers, asyncio.run(ask_all()), strict=True)
+    clusters = {server: cluster for server, cluster in answers if cluster is not None}
+    _common(clusters)
+    return tuple(sorted(servers, key=lambda server: server not in clusters))
 
 
 async def _ask_cluster(server: str, access: Access) -> ClusterIdentity | None:

@@ -199,7 +199,7 @@ def _missing(key: bytes) -> CommandFailure:
 @contextlib.contextmanager
 def _clerk(servers: tuple[str, ...], access: Access) -> Iterator[Clerk]:
     """Opens a Clerk; its errors end the command with the matching exit status."""
-    check_one_cluster(servers, access)
+    servers = check_one_cluster(servers, access)
     try:
         with Clerk(
             servers, username=access.username, password=access.password, tls=access.tls

@@ -48,7 +48,7 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
     """
     if sys.stdin is None:
         raise CommandFailure("there are no commands to read: standard input is closed")
-    check_one_cluster(servers, access)
+    servers = check_one_cluster(servers, access)
     with contextlib.closing(Session(servers, access)) as session:
         try:
             session.connect()
