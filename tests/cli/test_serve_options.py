@@ -69,6 +69,7 @@ def test_all_options_from_the_file(config_file):
         election_timeout_ms = 900
         heartbeat_ms = 90
         command_timeout_s = 2
+        shed_with_loading = true
         max_connections = 7
         max_key_bytes = 8
         max_value_bytes = 9
@@ -81,6 +82,7 @@ def test_all_options_from_the_file(config_file):
     assert config.settings.raft.election_timeout_us == 900_000
     assert config.settings.raft.heartbeat_interval_us == 90_000
     assert config.settings.limits.command_timeout_us == 2_000_000
+    assert config.settings.limits.sheds_with_loading
     assert config.settings.limits.max_connections == 7
     assert config.settings.limits.max_key_bytes == 8
     assert config.settings.limits.max_value_bytes == 9

@@ -138,6 +138,9 @@ def test_node_is_healed_after_the_password_has_changed(machines, tmp_path):
     login = (f"--ca={authority.ca}", f"--password-file={password}")
     observer = Observer(sick.client, lambda: sick.log, login)
     eventually(lambda: list(archive.glob("1/c/log/*/*/*")), "it archives")
+    sick.stop()
+    sick.start(*options, f"--archive={archive}/1")  # without the members, as a node that has joined
+    eventually(lambda: observer.run("put", "k", "v").returncode == 0, "it serves")
     observer.run("shell", text="ACL SETUSER default resetpass >second-secret\n")
     eventually(lambda: "finding admin-password-outdated: " in sick.log, "the node reports it")
     password.write_text("second-secret")
