@@ -218,6 +218,8 @@ def test_it_sends_no_snapshot_even_if_the_cluster_has_to_wait():
     cluster.crash(leader)
     cluster.restart(other)
     cluster.run(5 * SECOND)
+    actions = {finding.name: finding.action for finding in server.node.status().findings}
+    assert "start the voters that are down" in actions["replica-quarantined"]
     cluster.restart(leader)
     cluster.run(5 * SECOND)
     assert senders == {leader.me}

@@ -96,8 +96,8 @@ def _check_is_needed(found: NodeStatus, *, force: bool) -> None:
     is_disputed = found.comparison is not None and found.comparison.undecided is not None
     if found.quarantine is None and not is_disputed and not force:
         raise _refusal(
-            f"node {found.id} is not quarantined: see `quorate explain`. If you know that its data "
-            "is wrong and that the leader's is right, use --force"
+            f"node {found.id} is not quarantined, or is healed already: see `quorate explain`. If "
+            "you know that its data is wrong and that the leader's is right, use --force"
         )
 
 

@@ -9,6 +9,7 @@ from quorate.node.status import NodeStatus
 REPLICAS = Family()
 
 _FIND_CAUSE = "find out what sets the node apart, such as its memory, processor or libraries"
+_START_VOTERS = "start the voters that are down (if they are lost, see `quorate recover --help`)"
 
 
 @REPLICAS.finding(
@@ -20,11 +21,13 @@ _FIND_CAUSE = "find out what sets the node apart, such as its memory, processor 
     prevents_failover=True,
 )
 def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
-    if status.quarantine is not None:
-        yield Occurrence(
-            f"it serves no data, because {status.quarantine.cause}",
-            action=f"{_FIND_CAUSE}, then run `quorate member heal {status.id}`",
-        )
+    if status.quarantine is None:
+        return
+    action = f"{_FIND_CAUSE}, then run `quorate member heal {status.id}`"
+    lacks_member = any(member.is_in_touch is False for member in status.members)
+    if lacks_member and status.commit_index < status.last_index:  # it leads, and cannot hand over
+        action = f"it sends no snapshot to a voter that is behind, so {_START_VOTERS}; {action}"
+    yield Occurrence(f"it serves no data, because {status.quarantine.cause}", action=action)
 
 
 @REPLICAS.finding(
