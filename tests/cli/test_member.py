@@ -71,6 +71,7 @@ def test_list_as_json(cluster):
             "client_address": machine.client,
             "data_id": machine.data_id,
             "latest_level": LEVELS.highest,
+            "is_far_behind": False,
         }
 
 
