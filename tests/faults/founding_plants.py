@@ -8,8 +8,24 @@ from quorate.node.peer_admission import PeerAdmission
 from quorate.raft.core import Raft
 
 
+def _trust_what_another_has_heard(patches):
+    choose = Founding._choose
+
+    def choose_without_answers(self, now):
+        answers = self._answers(now)
+        for hello in answers.values():
+            theirs = hello.origin
+            names_all = len(theirs.founders) == len(self._members.voters) and self._names_me(theirs)
+            if names_all and not self.members_with_data and self._is_viable(theirs, answers):
+                return theirs
+        return choose(self, now)
+
+    patches.setattr(Founding, "_choose", choose_without_answers)
+
+
 def empty_node_votes_for_any_member(patches):
     """The rule of commit 0a299c1: an empty node waits before it stands, but always votes."""
+    _trust_what_another_has_heard(patches)  # it asked at the ports for clients, not peers
     receive, refusal = Raft.receive, PeerAdmission._refusal
 
     def receive_and_vote(self, sender, message, now):

@@ -55,9 +55,9 @@ SEEDS = {
     "swarm/full_disk_ignored": 6,
     "swarm/restart_ignores_snapshot": 129,
     "swarm/entries_applied_again": 3,
-    "founding/empty_node_votes_for_any_member": 16,
+    "founding/empty_node_votes_for_any_member": 92,  # with --rejoin
     "founding/foundings_share_an_identity": 5,
-    "founding/majority_founds_with_rejoin": 51,
+    "founding/majority_founds_with_rejoin": 18,
     "redis/unanswered_batch_called_not_executed": 6,
     "cores/change_committed_by_old_majority": 4,
     "cores/two_changes_at_once": 5,

@@ -82,6 +82,7 @@ class FoundingWorld:
         self._longest_outage_us = rng.choice((300_000, 2_000_000, _FAULTS_US))
         left_out = rng.choice((0, 0, (len(members) - 1) // 2))
         self._left_out = rng.sample(self._servers, left_out)
+        self._cuts_at_first_answer = rng.random() < 0.5
         self._stages: dict[NodeId, tuple[object, ...]] = {}
         self._heals = 0
         self._happened: Counter[str] = Counter()
@@ -98,7 +99,7 @@ class FoundingWorld:
             scheduler.after(delay_us, partial(self._start, server))
         for _ in range(rng.randrange(3)):
             rng.choice((self._isolate, self._cut_pair))(rng.choice(self._servers))
-        for server in self._left_out:  # it learns of that server from the others
+        for server in self._left_out:  # it may learn of that server only from the others
             self._network.cut(
                 links_between({server.id}, {rng.choice(self._servers).id} - {server.id})
             )
@@ -146,7 +147,14 @@ class FoundingWorld:
         if server.node is None:
             return
         raft, founding = server.node.raft, server.node.founding
-        stage = (founding.origin.identity, founding.has_data, raft.is_leader, raft.commit_index > 0)
+        has_answer = len(founding.silent_members(server.clock.now)) < len(self._servers) - 1
+        stage = (
+            self._cuts_at_first_answer and server in self._left_out and has_answer,
+            founding.origin.identity,
+            founding.has_data,
+            raft.is_leader,
+            raft.commit_index > 0,
+        )
         if self._stages.setdefault(server.id, stage) != stage:
             self._stages[server.id] = stage
             if server in self._left_out:
@@ -164,8 +172,8 @@ class FoundingWorld:
         self._rng.shuffle(others)
         self._heal()
         self._lose_disk(others[0])
-        for server in others[1:]:
-            self._crash(server)
+        for server in others[1:]:  # until the faults end
+            server.kill(power=self._rng.random() < 0.5)
 
     def _links_of(self, server: SimulatedServer) -> list[Link]:
         return links_between({server.id}, {each.id for each in self._servers} - {server.id})
