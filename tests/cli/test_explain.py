@@ -351,6 +351,27 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             id="an old leader out of reach",
         ),
         pytest.param(
+            [status(node, last_index=0, last_term=0, abstains=True) for node in (1, 2)],
+            False,
+            [
+                "there is no leader",
+                "the nodes that answer have no data, and begin the cluster only when all members",
+                "voter 3 at 127.0.0.1:7003 cannot be reached: start it",
+            ],
+            id="a founding waits",
+        ),
+        pytest.param(
+            [status(2), status(3, last_index=0, last_term=0, abstains=True)],
+            False,
+            [
+                "there is no leader",
+                "node 3 has no data, and does not vote before a leader has sent it some",
+                "voter 1 at 127.0.0.1:7001 cannot be reached: start it",
+                "if a majority of the voters is lost for ever, `quorate recover`",
+            ],
+            id="a late member has no vote",
+        ),
+        pytest.param(
             [status(4, members=())],
             False,
             ["node 4 is not a member of a cluster yet: run `quorate member add 127.0.0.1:7004`"],

@@ -163,6 +163,7 @@ def test_the_status_of_each_node(cluster):
             "clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",
+            "abstains": False,
             "file_problems": [],
             "former_archive": "",
             "comparison": {

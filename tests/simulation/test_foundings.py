@@ -150,6 +150,7 @@ def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     cluster.kill(1, 2)
     cluster.start(2, 3, then_s=15)
     assert not cluster.has_leader
+    assert (cluster.status(2).abstains, cluster.status(3).abstains) == (False, True)
     cluster.start(1, then_s=3)
     assert cluster.status(3).last_index == cluster.status(1).last_index
 

@@ -12,6 +12,10 @@ from quorate.runtime.access import Access
 from quorate.runtime.ask import NoAnswerError, ServerConnection, cluster_of
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
 
+_FOUNDED_TWICE = (
+    ". If these nodes are meant to be one cluster, it was founded twice: `quorate explain` with "
+    "one of them says what to do"
+)
 _ANSWER_TIMEOUT_S = 0.5
 """A node that hangs delays the command by this much."""
 
@@ -73,4 +77,7 @@ def _common(clusters: Mapping[str, ClusterIdentity]) -> ClusterIdentity | None:
         f"{node} belongs to cluster {clusters[node] if has_one_name else name}"
         for (name, _), node in sorted(shown.items())
     ]
-    raise CommandFailure(f"{', '.join(nodes)}: give --servers of one cluster only")
+    raise CommandFailure(
+        f"{', '.join(nodes)}: give --servers of one cluster only"
+        + (_FOUNDED_TWICE if has_one_name else "")
+    )

@@ -226,6 +226,7 @@ class Overview:
             cluster_id=info.cluster_id,
             cluster_identity=self.read_origin().identity,
             predecessors=self.read_origin().predecessors,
+            abstains=raft.abstains,
             data_id=info.data_id,
             pid=info.pid,
             connections=connections,

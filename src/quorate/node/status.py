@@ -267,6 +267,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
             is, and in a cluster of an earlier release before level 7.
         predecessors: the clusters that this one was restored or recovered from, newest first.
+        abstains: whether it has no data, and no vote either (`node.founding`).
         date_ms: the cluster's date, by which keys expire; None if it is not known, and at level 1.
         clocks: of the members, counted on from their last readings.
         findings: what is wrong; None from an earlier release.
@@ -333,6 +334,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     quarantine: Quarantine | None = None
     cluster_identity: str = ""
     predecessors: tuple[Predecessor, ...] = ()
+    abstains: bool = False
     date_ms: int | None = None
     clocks: tuple[ClockStatus, ...] = ()
     findings: tuple[FindingStatus, ...] | None = None

@@ -250,7 +250,7 @@ class Raft(ServerState):
         It may have lost its disk, and with it votes and entries. It follows a leader in any case.
         """
         self._is_abstaining = is_abstaining
-        if self._abstains() and not isinstance(self._role, Follower):
+        if self.abstains and not isinstance(self._role, Follower):
             self._become_follower()
 
     def quarantine(self) -> None:
@@ -365,7 +365,7 @@ class Raft(ServerState):
             self._receive_pre_vote(sender, message)
             return
         if isinstance(message, RequestVote) and (
-            self._abstains() or self._disregards(sender, message)
+            self.abstains or self._disregards(sender, message)
         ):
             self._votes.disregard(sender, message)
             return
@@ -465,7 +465,7 @@ class Raft(ServerState):
     def _stand_for_election(self) -> None:
         waits = self._is_quarantined and not self._has_let_others_stand
         self._has_let_others_stand = True
-        if waits or not self._may_stand or self._abstains() or not self._may_lead():
+        if waits or not self._may_stand or self.abstains or not self._may_lead():
             self._role = Follower(election_deadline=self._new_election_deadline())
             return
         if not self._settings.pre_vote:
@@ -543,7 +543,7 @@ class Raft(ServerState):
             # while. Otherwise it would get no vote while this server receives a large proposal from
             # it, since that counts as hearing a leader.
             self._become_follower()
-        is_willing = not self._hears_a_leader() and not self._abstains()
+        is_willing = not self._hears_a_leader() and not self.abstains
         self._votes.answer_pre_vote(sender, question, is_willing=is_willing)
         if self._settings.spare_delay_us and self._should_stand_in_place_of(question):
             self._stand_for_election()

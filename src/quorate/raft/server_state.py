@@ -313,6 +313,11 @@ class ServerState:
             return role.time_ms(now)
         return self._clock.time_ms(now, last_log_term=self.last_term)
 
+    @property
+    def abstains(self) -> bool:
+        """Whether this server neither votes nor stands for election now; see `Raft.abstain`."""
+        return self._is_abstaining and self._log.last_index == 0
+
     def reached_at(self, time_ms: int) -> int | None:
         """Returns when cluster time reaches this, if this server leads."""
         return self._role.reached_at(time_ms) if isinstance(self._role, Leader) else None
@@ -331,9 +336,6 @@ class ServerState:
             return True
         before = self.membership.committed
         return before is not None and self._votes_in(before)
-
-    def _abstains(self) -> bool:
-        return self._is_abstaining and self._log.last_index == 0
 
     def _votes_in(self, configuration: Configuration) -> bool:
         """Whether this very server is a voter of a configuration.

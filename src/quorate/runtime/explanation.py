@@ -15,6 +15,10 @@ from quorate.runtime.ask import leader_among
 
 _FAR_BEHIND_ENTRIES = 1000
 """For a leader of an earlier release, which does not tell; steady load causes far fewer."""
+_RECOVERY_ADVICE = (
+    "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
+    "data of one survivor"
+)
 _NO_TROUBLES: Mapping[str, str] = MappingProxyType({})
 
 
@@ -207,19 +211,16 @@ def _describe_outage(
             "that answer"
         )
         lines += map(_describe_wiped_voter, wiped.values())
-        lines += [
-            f"voter {member.id} at {member.client_address} cannot be reached: start it, or check "
-            "the network"
-            for member in silent
-        ]
+        lines += map(_describe_silent_voter, silent)
         lines.append(
             "the network may be cut, and the voters that cannot be reached may serve: run `quorate "
             "explain` on their machines"
             if is_cut
-            else "if a majority of the voters is lost for ever, `quorate recover` makes a new "
-            "cluster from the data of one survivor"
+            else _RECOVERY_ADVICE
         )
         return lines + other_lines
+    if sum(not status.abstains for status in answering.values()) + len(running) < needed:
+        return lines + _describe_abstentions(answering.values(), silent) + other_lines
     for status in wiped.values():
         lines.append(_describe_wiped_voter(status))
         lines.append(
@@ -240,6 +241,32 @@ def _describe_outage(
             "and the addresses that they have for each other (--peer)"
         )
     return lines + other_lines
+
+
+def _describe_abstentions(
+    voters: Collection[NodeStatus], silent: Sequence[MemberStatus]
+) -> list[str]:
+    """Says what to do if a majority answers, but too many of these nodes have no vote."""
+    missing = list(map(_describe_silent_voter, silent))
+    if not any(status.last_index for status in voters):
+        waits = (
+            "the nodes that answer have no data, and begin the cluster only when all members reach "
+            "each other; without --rejoin, a majority is enough after 10 s"
+        )
+        return [waits, *missing]
+    empty = [
+        f"node {status.id} has no data, and does not vote before a leader has sent it some"
+        for status in voters
+        if status.abstains
+    ]
+    return [*empty, *missing, _RECOVERY_ADVICE]
+
+
+def _describe_silent_voter(member: MemberStatus) -> str:
+    return (
+        f"voter {member.id} at {member.client_address} cannot be reached: start it, or check the "
+        "network"
+    )
 
 
 def _reachable_from(status: NodeStatus, voters: Collection[int]) -> set[int]:
