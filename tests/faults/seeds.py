@@ -58,6 +58,7 @@ SEEDS = {
     "founding/empty_node_votes_for_any_member": 92,  # with --rejoin
     "founding/foundings_share_an_identity": 5,
     "founding/majority_founds_with_rejoin": 18,
+    "redis/batch_sent_again_with_new_numbers": 4,
     "redis/unanswered_batch_called_not_executed": 6,
     "cores/change_committed_by_old_majority": 4,
     "cores/two_changes_at_once": 5,
