@@ -41,6 +41,7 @@ def empty_node_votes_for_any_member(patches):
     patches.setattr(Raft, "receive", receive_and_vote)
     patches.setattr(Founding, "is_foreign", lambda _self, _hello: False)
     patches.setattr(PeerAdmission, "_refusal", by_earlier_links_alone)
+    patches.setattr(PeerAdmission, "link_for_messages", PeerAdmission.outgoing)
 
 
 def foundings_share_an_identity(patches):

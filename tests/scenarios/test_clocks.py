@@ -73,11 +73,12 @@ def test_no_module_reads_the_wall_clock():
         # For the dates of certificates.
         *{
             (f"runtime/{name}.py", "from datetime")
-            for name in ("authority", "node_tls", "tls_contexts")
+            for name in ("authority", "certificate_statuses")
         },
+        ("node/findings/files.py", "from datetime"),
         ("runtime/expiry.py", "from datetime"),
         # These only format and parse the dates of an archive.
-        *{("archive/names.py", "from datetime"), ("cli/sources.py", "from datetime")},
+        *{("archive/names.py", "from datetime"), ("cli/moment_text.py", "from datetime")},
         ("runtime/stores/s3_client.py", "from datetime"),
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.

@@ -155,6 +155,37 @@ def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
 
+def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_directory():
+    """It acknowledged writes, and after the loss of its disk the other founder took the new one."""
+    cluster = Founders()
+    cluster.start(1, 2, then_s=13)
+    (follower,) = (node for node, raft in cluster.rafts.items() if not raft.is_leader)
+    cluster.network.cut(links_between({follower}, {1, 2, 3} - {follower}))
+    cluster.start(3, then_s=3)
+    assert cluster.status(3).last_index == 0
+    cluster.network.heal()
+    cluster.wait(5)
+    assert cluster.status(3).last_index == cluster.status(1).last_index
+
+
+def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
+    cluster = Founders()
+    cluster.start(1, 2, then_s=13)
+    (leader,) = (node for node, raft in cluster.rafts.items() if raft.is_leader)
+    other = 3 - leader
+    cluster.network.cut(links_between({leader}, {3}))
+    cluster.start(3, then_s=1)  # the other founder meets it while it is empty
+    cluster.network.heal()
+    while cluster.rafts[other].configuration_is_committed:
+        cluster.wait(0.000_05)
+    cluster.network.cut({(leader, other)})  # it never learns that the new list is committed
+    while cluster.rafts[3].durable_index == 0:
+        cluster.wait(0.000_05)
+    cluster.kill(leader)
+    cluster.wait(5)
+    assert cluster.has_leader
+
+
 @pytest.mark.parametrize("lost", [(2,), (2, 3)])
 def test_a_second_founding_never_mixes_with_the_first(lost):
     cluster = Founders()

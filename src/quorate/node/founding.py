@@ -18,8 +18,9 @@ the sender has data, and its `Origin`. From the hellos of the members, an empty 
 A directory that a founding names existed before that founding, so it has forgotten nothing of it.
 The first leader needs a majority of these directories, which makes Raft's proof hold: one founding
 has one history. A directory that it does not name may replace one that has acknowledged entries.
-It cannot help a candidate that lacks these entries, because it has no vote before a leader has let
-it in. A node that joins has no part in a founding; the members' list names its directory.
+So it has no vote while it is empty, and gets no entry before a members' list that names it is
+committed without its help (`PeerAdmission.link_for_messages`). Each later leader has that list, and
+refuses another directory of that node. A node that joins has no part in a founding.
 
 Without the time limit, a second founding needs a majority of lost disks. Its first leader has the
 vote of a node that had stored each committed entry of the first, so of a new directory. That

@@ -184,6 +184,25 @@ class PeerAdmission(Generic[LinkT]):
         known = self._peers.get(peer)
         return None if known is None else known.outgoing
 
+    def link_for_messages(self, peer: NodeId) -> LinkT | None:
+        """Returns the outgoing link, unless that server has yet to be let in (`node.founding`)."""
+        link = self.outgoing(peer)
+        if link is None:
+            return None
+        hello = self._links[link].hello
+        if hello.has_data is not False or not self._is_omitted(hello):
+            return link
+        committed = self._membership.committed
+        member = None if committed is None else committed.member(peer)
+        return link if member is not None and member.data_id == hello.data_id else None
+
+    def _is_omitted(self, hello: Hello) -> bool:
+        """Tells whether a server was started as a first member, and the founding omits it."""
+        founders = self._hello.origin.founders
+        return (
+            bool(founders) and not hello.has_joined and founders.get(hello.sender) != hello.data_id
+        )
+
     # ------------------------------------------------------------------ members
 
     def start(self, now: int = 0) -> None:
@@ -277,10 +296,10 @@ class PeerAdmission(Generic[LinkT]):
             self._review_founding(now)
 
     def log_begun(self) -> None:
-        """Tells the servers with another origin, by new links, that this one has data now."""
+        """Tells the servers that must know it, by new links, that this one has data now."""
         self._remember_founders()
         for link, known in self._links.items():
-            if self._has_other_origin(known.hello):
+            if self._must_learn_of_data(known.hello):
                 self._decisions.append(CloseLink(link))
 
     def _remember_founders(self) -> None:
@@ -292,8 +311,11 @@ class PeerAdmission(Generic[LinkT]):
                 self._data_ids[node] = data_id
                 self._decisions.append(RememberPeer(node, data_id))
 
-    def _has_other_origin(self, theirs: Hello) -> bool:
-        return theirs.has_data is not None and theirs.origin != self._hello.origin
+    def _must_learn_of_data(self, theirs: Hello) -> bool:
+        """Tells whether a server would refuse this one with data, or sends it nothing without."""
+        if theirs.has_data is None:
+            return False
+        return theirs.origin != self._hello.origin or self._is_omitted(self._hello)
 
     def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
         """Passes a hello to the founding, unless it has reached the wrong server."""
@@ -330,7 +352,7 @@ class PeerAdmission(Generic[LinkT]):
             return False
         has_got_data = self._founding.has_data and not mine.has_data
         return mine.origin != self._hello.origin or (
-            has_got_data and self._has_other_origin(theirs)
+            has_got_data and self._must_learn_of_data(theirs)
         )
 
     # ------------------------------------------------------------------ links

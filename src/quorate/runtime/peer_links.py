@@ -214,7 +214,7 @@ class PeerLinks:
 
     def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
         """Sends messages, or drops them if there is no link."""
-        protocol = self._admission.outgoing(to)
+        protocol = self._admission.link_for_messages(to)
         if protocol is not None:
             protocol.send(messages)
 

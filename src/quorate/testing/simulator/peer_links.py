@@ -188,7 +188,7 @@ class PeerLinks:
 
     def send(self, to: NodeId, message: PeerMessage) -> None:
         """Sends a message, or drops it if there is no link."""
-        link = self._admission.outgoing(to)
+        link = self._admission.link_for_messages(to)
         if link is not None and not link.is_over:
             deliver = partial(link.called.message_arrived, link)
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
