@@ -55,7 +55,6 @@ SEEDS = {
     "swarm/full_disk_ignored": 6,
     "swarm/restart_ignores_snapshot": 129,
     "swarm/entries_applied_again": 3,
-    "founding/empty_node_votes_for_any_member": 92,  # with --rejoin
     "founding/foundings_share_an_identity": 5,
     "founding/majority_founds_with_rejoin": 18,
     "redis/batch_sent_again_with_new_numbers": 4,
@@ -66,4 +65,6 @@ SEEDS = {
     "cores/removed_leader_counts_itself": 4,
     "cores/truncation_keeps_configuration": 16,
     "TestOvertakenAppends2C/production/late_request_truncates_log": 2,
+    "upgrade/keys_expire_by_own_clock": 2,
+    "slices/read_enters_an_open_entry": 2,
 }

@@ -50,8 +50,8 @@ class User:
 class Load:
     """A cluster of three, with a reader at each server and a writer at each follower."""
 
-    def __init__(self):
-        self.cluster = Cluster(settings=settings(raft=SHORT_TIMEOUTS))
+    def __init__(self, seed):
+        self.cluster = Cluster(seed=seed, settings=settings(raft=SHORT_TIMEOUTS))
         self.leader = self.cluster.leader
         one, other = self.cluster.followers
         self.cluster.network.slow_down(links_between({one.id}, {other.id}), DELAY)
@@ -102,9 +102,9 @@ class Load:
             assert seen >= least, f"a stale read: {seen}, though {least} was acknowledged before"
 
 
-def measure_election(*, clock_goes_on):
+def measure_election(seed, *, clock_goes_on):
     """Returns how long the leader has to be stopped until another one has committed an entry."""
-    load = Load()
+    load = Load(seed)
     begun = load.cluster.now
     load.stop_leader(LONG, clock_goes_on=clock_goes_on)
     while not load.has_new_leader:
@@ -115,10 +115,9 @@ def measure_election(*, clock_goes_on):
 
 @pytest.mark.parametrize("clock_goes_on", [True, False])
 def test_paused_leader_serves_no_stale_read(clock_goes_on):
-    election = measure_election(clock_goes_on=clock_goes_on)
-    for later in range(0, 4 * DELAY, 20 * MS):
-        load = Load()
-        duration = election + later
+    for seed, later in enumerate(range(0, 4 * DELAY, 20 * MS), start=1):
+        load = Load(seed)
+        duration = measure_election(seed, clock_goes_on=clock_goes_on) + later
         load.stop_leader(duration, clock_goes_on=clock_goes_on)
         load.run(duration - QUEUED + 2 * DELAY)
         load.check()
