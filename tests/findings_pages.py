@@ -33,14 +33,14 @@ RELEASED = {
         "0s",
     ),
 }
-"""Query and pending time of the alerts of release 0.2.0, whose nodes report no findings."""
+"""Query and pending time of the alerts of release 0.2.0; its nodes report no findings."""
 ABOUT_MEMBERS = ("follower-", "member-")
-"""Findings whose names begin so have the label `member`."""
+"""Findings with these prefixes have the label `member`."""
 DETAILS = {
     "limit-reached": ("increase(quorate_limit_refusals_total[10m]) > 0", "limit"),
     "certificate-expiring": (RELEASED["certificate-expiring"][0], "subject"),
 }
-"""A query whose labels tell the cases of a finding apart, and the label for the summary."""
+"""A query with labels that tell the cases of a finding apart, and the label for the summary."""
 
 
 def alert_name(finding: Finding) -> str:

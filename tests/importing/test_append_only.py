@@ -56,7 +56,7 @@ def rewrite(source):
 
 
 def comparable(client):
-    """Returns all keys, with counts for HyperLogLogs, whose bytes may differ."""
+    """Returns all keys, with counts for HyperLogLogs, because their bytes may differ."""
     keys = client.contents()
     for (database, name), key in keys.items():
         if isinstance(key.value, bytes) and key.value.startswith(b"HYLL"):

@@ -1,4 +1,4 @@
-"""A cluster of real processes whose disks and connections fail on command."""
+"""A cluster of real processes with disks and connections that fail on command."""
 
 import asyncio
 import contextlib

@@ -103,6 +103,6 @@ def test_a_survivor_serves_nothing_stale(cluster, key):
             cluster.kill(leader, third)
         time_until_error(client, "UNAVAILABLE", command=("GET", key))
     cluster.restart(third)
-    # This reads through the survivor, whose own table still has the first value.
+    # This reads through the survivor, though its own table still has the first value.
     with cluster.connect(survivor) as client:
         assert client.call("GET", key) == b"second"

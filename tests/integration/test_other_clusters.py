@@ -1,4 +1,4 @@
-"""Real clients and commands whose addresses lead to several clusters."""
+"""Real clients and commands with addresses that lead to several clusters."""
 
 import asyncio
 import contextlib

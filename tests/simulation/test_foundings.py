@@ -1,4 +1,4 @@
-"""The founding rule, in simulated clusters whose every step is scripted, and in drawn ones."""
+"""The founding rule, in simulated clusters: scripted step by step, or drawn."""
 
 import random
 

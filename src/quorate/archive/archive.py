@@ -25,7 +25,7 @@ from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import read_sections
 
 _MAX_FOREIGN_OBJECTS = 100
-"""A folder whose `log/` begins with more objects of other kinds is no archive."""
+"""A folder is no archive if its `log/` begins with more objects of other kinds."""
 
 
 class _Label(msgspec.Struct):

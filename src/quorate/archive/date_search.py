@@ -1,4 +1,4 @@
-"""Finds a date in a log whose dates may have been wrong, have jumped, or were corrected.
+"""Finds a date in a log in which dates may have been wrong, have jumped, or were corrected.
 
 An *offset* is a date minus cluster time. By right clocks it never falls, since cluster time can
 stand still but not hurry. So if the cluster's offset at some moment exceeds that of any later

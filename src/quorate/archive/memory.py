@@ -18,7 +18,7 @@ from quorate.archive.archive import Archive
 from quorate.archive.gaps import Gap
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
-from quorate.storage.disk import Disk, replace_file
+from quorate.storage.disk import Disk, read_file, replace_file
 
 FILE_NAME = "archived.json"
 MAX_GAPS = 16
@@ -132,9 +132,7 @@ def load_memory(disk: Disk) -> ArchiveMemory | None:
     """
     if FILE_NAME not in disk.names():
         return None
-    file = disk.open(FILE_NAME)
-    content = file.read_all()
-    file.close()
+    content = read_file(disk, FILE_NAME)
     try:
         return msgspec.json.decode(content, type=ArchiveMemory)
     except DECODER_ERRORS as error:

@@ -192,7 +192,7 @@ class LeaderClient:
             command: the name of the command.
             member: the member that the order is about. It is not given for a later member with
                 that number.
-            check_with: what shows the effect, for an operator whose order was not confirmed.
+            check_with: what shows the effect, in case the order is not confirmed.
 
         Returns:
             The first status that shows the effect.

@@ -172,7 +172,7 @@ def show_moment(moment: Moment | None, remarks: tuple[str, ...] = ()) -> None:
 
 
 def warn_of_future_date(date_ms: int) -> None:
-    """Warns of a state whose date shows that it is wrong, or that this machine's clock is."""
+    """Warns if the date of a state is wrong, or else this machine's clock."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         click.echo(
             f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "

@@ -68,7 +68,7 @@ def _first(deadlines: "SortedList[bytes]") -> int:
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:
-    """Returns a time as a date for clients, who take no integer of more than 64 bits."""
+    """Returns a time as a date for clients, which take no integer of more than 64 bits."""
     return min(time_ms + shift_ms, NEVER - 1)
 
 

@@ -43,7 +43,7 @@ class DiskMeter:
         return self._began_at
 
     def begin_write(self, size: int, now: int) -> None:
-        """Notes the beginning of a write whose entries have this number of bytes."""
+        """Notes the beginning of a write with this number of bytes in its entries."""
         self._began_at, self._size = now, size
         self.written_bytes += size
 

@@ -98,6 +98,15 @@ class Disk(Protocol):
         ...
 
 
+def read_file(disk: Disk, name: str) -> bytes:
+    """Returns the whole content of a file."""
+    file = disk.open(name)
+    try:
+        return file.read_all()
+    finally:
+        file.close()
+
+
 def replace_file(disk: Disk, name: str, data: bytes) -> None:
     """Writes a small file durably. After a crash it has all of the old data or all of the new."""
     temporary = f"{name}.new"

@@ -14,7 +14,7 @@ from quorate.codec import crc32c
 from quorate.codec.errors import DECODER_ERRORS
 from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.raft.configuration import Configuration, Member, NodeId
-from quorate.storage.disk import Disk, replace_file
+from quorate.storage.disk import Disk, read_file, replace_file
 from quorate.storage.errors import CorruptionError, NoDataError, UnsupportedFormatError
 
 FORMAT_VERSION = 1
@@ -118,9 +118,7 @@ def load_identity(disk: Disk) -> Identity:
     """
     if not has_identity(disk):
         raise NoDataError(disk.location(""), "holds no data of a node")
-    file = disk.open(FILE_NAME)
-    data = file.read_all()
-    file.close()
+    data = read_file(disk, FILE_NAME)
     return decode_identity(data, disk.location(FILE_NAME))
 
 

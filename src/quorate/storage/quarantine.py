@@ -1,4 +1,4 @@
-"""The mark of a data directory whose data differs from that of a majority.
+"""The mark of a data directory with data that differs from that of a majority.
 
 It is a JSON file of its own, which earlier releases leave alone. Its existence is what counts: a
 damaged or empty file is a mark too, so a full disk does not prevent it.
@@ -9,7 +9,7 @@ import contextlib
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
-from quorate.storage.disk import Disk
+from quorate.storage.disk import Disk, read_file
 from quorate.storage.errors import DiskFullError
 
 FILE_NAME = "quarantine.json"
@@ -58,9 +58,7 @@ def load_quarantine(disk: Disk) -> Quarantine | None:
     """Returns the mark of the directory; None if it has none."""
     if FILE_NAME not in disk.names():
         return None
-    file = disk.open(FILE_NAME)
-    content = file.read_all()
-    file.close()
+    content = read_file(disk, FILE_NAME)
     try:
         return msgspec.json.decode(content, type=Quarantine)
     except DECODER_ERRORS:

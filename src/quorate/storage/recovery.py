@@ -24,7 +24,7 @@ from quorate.codec.log import LogRecord, SegmentHeader, StartRecord, WriteRecord
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.snapshot import LogStart
-from quorate.storage.disk import SECTOR_SIZE, Disk
+from quorate.storage.disk import SECTOR_SIZE, Disk, read_file
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import Damage, Frame, Scan, TornTail, scan_frames
 from quorate.storage.live_log import LiveLog
@@ -144,10 +144,7 @@ def _read(disk: Disk, number: int) -> bytes:
     name = segment_name(number)
     if name not in disk.names():
         raise CorruptionError(disk.location(name), 0, "this segment of the log is missing")
-    file = disk.open(name)
-    data = file.read_all()
-    file.close()
-    return data
+    return read_file(disk, name)
 
 
 def _is_headless(data: bytes) -> bool:

@@ -10,7 +10,7 @@ import msgspec
 from quorate.codec import crc32c
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
 from quorate.kv.users import Users
-from quorate.storage.disk import Disk, replace_file
+from quorate.storage.disk import Disk, read_file, replace_file
 
 FILE_NAME = "users"
 _CHECKSUM_BYTES = 4
@@ -35,9 +35,7 @@ def load_users(disk: Disk) -> Users | None:
     """
     if FILE_NAME not in disk.names():
         return None
-    file = disk.open(FILE_NAME)
-    content = file.read_all()
-    file.close()
+    content = read_file(disk, FILE_NAME)
     return decode_users(content, disk.location(FILE_NAME))
 
 

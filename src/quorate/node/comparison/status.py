@@ -26,7 +26,7 @@ class ComparisonStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The comparison, as one node sees it.
 
     Attributes:
-        replies_index: the last entry whose replies it has compared with another member's.
+        replies_index: the last entry at which it has compared replies with another member.
         period_s: of rounds; 0 if there are no periodic ones.
         proposed_index: the last round that it has begun as the present leader.
         round_index: of the latest round that it has applied; 0 if there was none since its start.

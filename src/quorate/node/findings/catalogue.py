@@ -25,7 +25,7 @@ FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.f
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
     """Returns what a node reports, and what its one status shows for sure.
 
-    That adds evident findings whose delay is not over, and those of a node of an earlier release.
+    That adds evident findings during their delay, and those of a node of an earlier release.
     """
     reported = status.findings or ()
     known = {(each.name, each.subject) for each in reported}

@@ -50,7 +50,7 @@ class Finding(NamedTuple):
         detect: returns the cases that a status shows.
         delay_s: how long a case has to last before it is reported.
         is_evident: whether one status shows it for sure, so that the delay only keeps log and
-            metrics quiet during a restart or an election. An operator who asks is told at once.
+            metrics quiet during a restart or an election. Commands show it at once.
         prevents_serving: whether clients should use another node; `/readyz` then fails.
         prevents_restart: whether the node might not come back if it were stopped.
         prevents_failover: whether the cluster cannot rely on the node while another is stopped.

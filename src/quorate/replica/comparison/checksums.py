@@ -21,7 +21,7 @@ _MAX_COPIED_BYTES: Final = 256 * 1024
 
 
 def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes: int) -> bytes:
-    """Returns the checksum of an entry whose commands have made replies of this total length."""
+    """Returns the checksum of an entry and its replies, which have this total length."""
     checksum = crc32(entry.data, (entry.term + entry.time_ms) & 0xFFFF_FFFF)
     if reply_bytes <= _MAX_COPIED_BYTES:
         checksum = crc32(encode_results(results), checksum)

@@ -23,7 +23,7 @@ def _ahead_of_nodes_ms(target: Target, read_clock: Callable[[], int | None]) -> 
 
 
 def check_date(target: Target, console: Console) -> None:
-    """Refuses a cluster whose date is far from the clocks of its nodes, and warns of less."""
+    """Refuses a cluster if its date is far from the clocks of its nodes, and warns of less."""
     ahead_ms = _ahead_of_nodes_ms(target, target.date_ms)
     text = (
         f"the cluster's date is {describe_difference(ahead_ms)} the clocks of its nodes, so "

@@ -6,7 +6,7 @@ fast as it comes, and then a thread moves the changes into a spool.
 No `REPLCONF listening-port` is sent. The source then lists this replica with the port 0, which
 Sentinel cannot reach, and so never promotes.
 
-`FAILOVER` looks at no port: it hands over to the first replica whose acknowledged offset equals
+`FAILOVER` looks at no port: it hands over to the first replica with an acknowledged offset equal to
 that of the source. So the link acknowledges an offset within a command, which the source never
 has. `WAIT` is not affected, because it sends a further command to ask for acknowledgements.
 """

@@ -40,7 +40,7 @@ class UnsentChanges:
             )
 
     def differing_keys(self) -> Iterator[Key]:
-        """Yields the strings whose lengths differ."""
+        """Yields the strings that differ in length."""
         done = 0
         for database in filter(self._source.has_database, range(DATABASES)):
             for names in scan(self._source, database):

@@ -61,7 +61,7 @@ class Change(NamedTuple):
     Attributes:
         commands: for the cluster, with deadlines only where `translate` has them.
         written: the keys that get other values.
-        read: the keys on whose former values that depends; they may be among the written ones.
+        read: that depends on the former values of these keys, which may be written too.
         obstacle: why no cluster can do it; then there are no commands.
     """
 

@@ -1,4 +1,4 @@
-"""The keys whose values the cluster does not have, while writes are repeated."""
+"""The keys that lack their values in the cluster, while writes are repeated."""
 
 import sqlite3
 from collections.abc import Iterator

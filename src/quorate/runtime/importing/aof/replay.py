@@ -1,6 +1,6 @@
 """Repeats the writes of append-only files in the cluster.
 
-Redis expires nothing while it loads them: a key whose first deadline has long passed may be
+Redis expires nothing while it loads them: a key that is long past its first deadline may be
 extended by a later command. So all deadlines are held until the last command is executed.
 """
 
