@@ -170,7 +170,7 @@ def timed_out_write_not_executed(patches):
 
 def expiry_of_repeated_call_reported(patches):
     """A later submission of the same write may still be executed."""
-    patches.setattr(calls, "_describes_one_submission", lambda _result: False)
+    patches.setattr(calls, "_OF_ONE_SUBMISSION", ())
 
 
 def read_overtakes_own_writes(patches):

@@ -9,7 +9,7 @@ from collections import deque
 import msgspec
 import pytest
 from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.eventually import eventually
+from tests.integration.eventually import HANG_S, eventually
 from tests.integration.load import Workers
 from tests.integration.machines import QUORATE
 
@@ -232,20 +232,11 @@ def test_a_wiped_node_is_refused(start_cluster):
     cluster.kill(*cluster.nodes)
     shutil.rmtree(cluster.local.data_dir(wiped))
     with initialized_again(cluster, wiped) as process:
-        eventually(lambda: "without an answer" in cluster.log(wiped), "it begins a new cluster")
-        cluster.restart(*others)
-        terms = {cluster.status(node).term for node in others}
-        watch_until = time.perf_counter() + 2
-        while time.perf_counter() < watch_until:
-            with cluster.connect(others[0]) as client:
-                assert isinstance(client.call("APPEND", "k", "v"), int)
-        status = cluster.status(wiped)
-        assert (status.leader, status.last_index, status.role) == (None, 0, "pre-candidate")
-        assert process.poll() is None
-    assert {cluster.status(node).term for node in others} == terms
-    for node in others:
-        logged = [line for line in cluster.log(node).splitlines() if "lost its data" in line]
-        assert len(logged) == 1
-        assert f"node {wiped} has lost its data" in logged[0]
-    own = [line for line in cluster.log(wiped).splitlines() if "refuses this server" in line]
-    assert 1 <= len(own) <= 4  # by each of the others, in each direction
+        eventually(lambda: "the first election" in cluster.log(wiped), "it waits for the others")
+        assert cluster.status(wiped).abstains
+        cluster.local.start_node(others[0])
+        assert process.wait(HANG_S) == 1
+    assert f"the data of node {wiped} are not here" in cluster.log(wiped)
+    cluster.restart(others[1])
+    with cluster.connect(others[0]) as client:
+        assert client.call("APPEND", "k", "v") == 1

@@ -188,7 +188,7 @@ def _log_wait(founding: Founding, identity: Identity, patience_s: float) -> None
         limit = (
             ": with --rejoin, a cluster begins only when all its members run"
             if math.isinf(patience_s)
-            else f", {patience_s:g} s at most"
+            else f", {patience_s:g} s at most if a majority runs"
         )
         log.info(
             "the first election of cluster %s waits for %s%s",
