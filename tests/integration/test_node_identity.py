@@ -121,7 +121,8 @@ def test_explain_with_a_wiped_node(machines):
     assert "2 of the 3 voters are needed, but only 1 can be reached from this machine" in text
     assert f"node 3 at {three.client} has lost its data and does not count" in text
     assert "`quorate recover`" in text
-    assert "rejoin" not in text
+    advice = [line for line in text.splitlines() if "[member-refused]" not in line]  # a quotation
+    assert "rejoin" not in "".join(advice)
 
 
 @pytest.mark.long
