@@ -348,11 +348,11 @@ def test_a_removal_needs_a_majority(machines):
 @pytest.mark.long
 def test_a_node_of_another_cluster(machines):
     (one,) = machines.found(1)
-    foreign = machines.new(7)
+    foreign, unused = machines.new(7), machines.new(8)
     foreign.start(
         "--initialize=d",
         f"--member=7={foreign.peer},{foreign.client}",
-        f"--member=1={one.peer},{one.client}",
+        f"--member=1={one.peer},{unused.client}",  # an answer there would end the start
     )
     for machine in (one, foreign):
         wait_for_log(machine, "node 7 belongs to cluster 'd' and node 1 to cluster 'c'")
@@ -361,7 +361,6 @@ def test_a_node_of_another_cluster(machines):
         f"node 7 at {foreign.client} belongs to cluster d, not to c: start it with `--join` and an "
         "empty data directory"
     )
-    unused = machines.new(8)
     ended = machines.run_member("add", unused.client, "--timeout=2", servers=[one])
     *_, refusal = ended.stderr.splitlines()
     assert f"{unused.client} did not answer" in refusal

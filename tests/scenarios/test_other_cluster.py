@@ -28,13 +28,21 @@ def is_unavailable(machine):
 
 @pytest.mark.long
 def test_node_with_foreign_data_is_refused(machines):
-    founders = machines.found(3, cluster_id="right", options=["--command-timeout-s=0.5"])
+    founders = machines.found(3, cluster_id="wrong", options=["--command-timeout-s=0.5"])
     one, two, three = founders
-    serves(one, "k")
+    serves(three, "k")
+    for machine in founders:
+        machine.stop()
+        machine.data_dir.rename(machine.directory / "wrong")
+    members = [f"--member={m.node}={m.peer},{m.client}" for m in founders]
+    for machine in founders:
+        machine.start("--initialize=right", "--command-timeout-s=0.5", *members)
+    machines.wait_until_following(three)
+    serves(three, "k")
     three.stop()
     right_data = three.data_dir.rename(three.directory / "right")
-    members = [f"--member={m.node}={m.peer},{m.client}" for m in founders]
-    three.start("--initialize=wrong", "--command-timeout-s=0.5", *members)
+    (three.directory / "wrong").rename(three.data_dir)
+    three.start("--command-timeout-s=0.5")
     for machine in founders:
         wait_for_log(machine, "belongs to cluster", "'wrong'", "'right'")
     serves(one, "k")
