@@ -20,6 +20,9 @@ from quorate.raft.deadlines import earliest
 from quorate.raft.records import SentAppend
 from quorate.raft.snapshot_transfer import SnapshotTransfer
 
+MAX_EXPIRED_PROBES = 8
+"""Of the requests that search for a match and have timed out, the latest ones are remembered."""
+
 
 class Progress:
     """One follower, as its leader sees it.
@@ -77,6 +80,7 @@ class Progress:
         self.advanced_at: int | None = None
         self._slots: dict[int, SentAppend] = {}
         self._large_id = 0  # the unanswered request with a large entry
+        self._expired_probes: dict[int, SentAppend] = {}
 
     @property
     def is_far_behind(self) -> bool:
@@ -131,6 +135,10 @@ class Progress:
         """Continues after the last known match if a request was lost."""
         earliest = self.earliest_expiry()
         if earliest is not None and earliest <= now:
+            if self.probing:
+                # If all answers come too late and none counted, the search would never end.
+                probes = [*self._expired_probes.items(), *self._slots.items()]
+                self._expired_probes = dict(probes[-MAX_EXPIRED_PROBES:])
             self._go_back()
 
     def delivered(self, now: int, timeout_us: int) -> None:
@@ -182,12 +190,16 @@ class Progress:
         """Takes in that the follower has no matching entry for this request.
 
         Args:
-            request_id: if that request has timed out, the answer changes nothing.
+            request_id: if that request has timed out, the answer changes nothing, unless the
+                search is still where that request was.
             next_index: where to try next, by the answer's hints.
         """
         slot = self._slots.get(request_id)
         if slot is None:
-            return
+            slot = self._expired_probes.get(request_id)
+            if slot is None or not self.probing or slot.prev_log_index != self.next_index - 1:
+                return
+        self._expired_probes.clear()
         self._slots.clear()
         self._large_id = 0
         self.probing = True
