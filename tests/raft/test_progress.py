@@ -128,6 +128,18 @@ def test_search_stays_after_match():
     assert progress.may_send(WINDOW), "what was in flight behind the gap is given up too"
 
 
+def test_late_refusal_moves_a_search_that_is_still_there():
+    """Three of five servers answered each probe too late, and nothing was committed any more."""
+    progress = Progress(next_index=10, now=0, first_id=1)
+    for request_id in (1, 2, 3):
+        send(progress, request_id, last_index=9)
+        progress.expire(100)
+    progress.failed(1, next_index=6)
+    assert progress.next_index == 6
+    progress.failed(2, next_index=3)
+    assert progress.next_index == 6
+
+
 def test_late_refusal_is_ignored():
     progress = pipelining(matched=5)
     send(progress, 11, last_index=9)
