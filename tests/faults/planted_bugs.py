@@ -188,7 +188,7 @@ SIMULATION = {
     replica_plants.duplicates_not_detected: TWICE,
     replica_plants.ordered_session_ignores_gaps: ORDER,
     replica_plants.acknowledged_writes_repeated: TWICE,
-    replica_plants.replies_never_freed: r"calls are not answered|holds \d+ objects",
+    replica_plants.replies_never_freed: r"holds \d+ objects",
     replica_plants.overwritten_write_acknowledged: "was acknowledged",
     replica_plants.entries_applied_again: "different states|times in",
     replica_plants.read_before_index_applied: STALE,
