@@ -39,9 +39,9 @@ test: $(INSTALLED)  ## all quick tests, in two stages
 test-compiled: $(COMPILED)  ## quick tests of the compiled core, and that it does what its source does
 	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak" \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node \
-	    tests/runtime tests/test_compilation.py
+	    tests/runtime tests/server tests/house/test_compilation.py
 	$(RUN) pytest -n 3 --dist loadgroup -m "processes and not machines and not long and not soak" \
-	    tests/kv tests/node tests/runtime tests/integration
+	    tests/kv tests/node tests/runtime tests/server tests/client tests/integration
 
 test-long: $(INSTALLED)  ## the tests that take more than some seconds each, in two stages
 	$(RUN) pytest -n logical --dist worksteal -m "long and not processes and not machines and not soak"
@@ -51,11 +51,11 @@ machines: $(INSTALLED)  ## tests between machines in network name spaces of thei
 	$(RUN) pytest -n 2 -m "machines and not soak"
 
 test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical tests/codec tests/wire tests/cli/test_cert.py \
-	    tests/cli/test_serve_options.py tests/cli/test_main.py tests/cli/test_status.py \
-	    tests/cli/test_operations.py tests/storage/test_store.py tests/runtime/test_clerk_shells.py
-	$(LOWEST_VENV)/bin/python -m pytest -m "not long and not soak" tests/integration/test_quorate_redis.py
-	$(LOWEST_VENV)/bin/python -m pytest tests/archive/test_stores.py tests/archive/test_s3_answers.py
+	$(LOWEST_VENV)/bin/python -m pytest -n logical tests/codec tests/wire tests/cli/cluster/test_cert.py \
+	    tests/cli/serve/test_options.py tests/cli/test_main.py tests/cli/cluster/test_status.py \
+	    tests/cli/test_operations.py tests/storage/test_store.py tests/client/test_clerk_shells.py
+	$(LOWEST_VENV)/bin/python -m pytest -m "not long and not soak" tests/client/test_quorate_redis.py
+	$(LOWEST_VENV)/bin/python -m pytest tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
 
 ioredis:  ## install this client into build/, so that its tests are not skipped; needs npm
 	npm install --prefix build/node --ignore-scripts --no-audit --no-fund --loglevel error ioredis@5.6.1
@@ -110,7 +110,7 @@ $(INSTALLED): pyproject.toml constraints.txt scripts/bootstrap
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(INSTALLED) setup.py $(wildcard src/quorate/*/*.py src/quorate/kv/lua/*.py)
+$(COMPILED): $(INSTALLED) setup.py $(shell find src/quorate -name '*.py')
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete
 	QUORATE_COMPILE=1 $(VENV)/bin/python setup.py --quiet build_ext --inplace

@@ -28,42 +28,42 @@ plugins: [search]
 nav:
   - Start: index.md
   - Operate:
-      - Deployment: service.md
-      - Containers: containers.md
-      - Sizing and tuning: sizing.md
-      - The page and health checks: page.md
-      - Failover of Redis clients: failover.md
-      - Monitoring: monitoring.md
-      - Findings: findings.md
-      - Security: security.md
-      - TLS: tls.md
-      - Users and permissions: users.md
-      - Members and failures: membership.md
-      - Replicas that differ: replicas.md
-      - The date and the clocks: date.md
-      - Upgrades: upgrade.md
-      - Backup and restore: backup.md
-      - Disaster recovery: disaster.md
-      - A command that stops the nodes: failing-command.md
-      - Moving in: import.md
-      - Export and file formats: export.md
+      - Deployment: operate/deploy/systemd.md
+      - Containers: operate/deploy/containers.md
+      - Sizing and tuning: operate/deploy/sizing.md
+      - The page and health checks: operate/web-console.md
+      - Failover of Redis clients: develop/failover.md
+      - Monitoring: operate/monitoring.md
+      - Findings: reference/findings.md
+      - Security: operate/security/index.md
+      - TLS: operate/security/tls.md
+      - Users and permissions: operate/security/users.md
+      - Members and failures: operate/members.md
+      - Replicas that differ: operate/replicas.md
+      - The date and the clocks: operate/date.md
+      - Upgrades: operate/upgrade.md
+      - Backup and restore: operate/backup.md
+      - Disaster recovery: operate/disaster.md
+      - A command that stops the nodes: operate/failing-command.md
+      - Moving in: operate/import.md
+      - Export and file formats: operate/export.md
   - Reference:
-      - Commands: cli.md
-      - Python client: clerk.md
-      - redis-py: redis-py.md
-      - Your own state machine: embed.md
-      - Client protocol: protocol.md
-      - Commands on data: commands.md
-      - Scripts: scripts.md
-      - Missing Redis commands: redis.md
-      - Limits: limits.md
-      - Performance: performance.md
+      - Commands: reference/cli.md
+      - Python client: develop/clerk.md
+      - redis-py: develop/redis-py.md
+      - Your own state machine: develop/embedding.md
+      - Client protocol: reference/protocol.md
+      - Commands on data: reference/commands.md
+      - Scripts: develop/scripts.md
+      - Missing Redis commands: reference/differences.md
+      - Limits: reference/limits.md
+      - Performance: reference/performance.md
   - Internals:
-      - Guarantees and tests: testing.md
+      - Guarantees and tests: internals/testing.md
       - History checker: checker.md
-      - Architecture: architecture.md
-      - Differences from the Raft paper: raft.md
-      - Files on disk: wal.md
+      - Architecture: internals/architecture.md
+      - Differences from the Raft paper: internals/raft.md
+      - Files on disk: internals/files.md
 
 validation:
   omitted_files: warn

@@ -16,10 +16,10 @@ import time
 from pathlib import Path
 
 from benchmarks.comparison import OUTPUT, mean_ratio, measure, warm_up
-from benchmarks.systems.load import percentiles_ms
-from benchmarks.systems.quorate import Quorate
+from benchmarks.harness.systems.load import percentiles_ms
+from benchmarks.harness.systems.quorate import Quorate
 
-from quorate.runtime.local_cluster import QUORATE
+from quorate.tools.local_cluster.cluster import QUORATE
 
 LOADS = ("SET, 1 connection", "SET, 50 connections", "SET, 50 connections, pipelines of 16")
 NEW_CLUSTER = ("--cluster-id=restored", "--client=127.0.0.1:7001", "--peer=127.0.0.1:8001")

@@ -19,8 +19,8 @@ from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-from benchmarks.systems.load import Load, Sample, fill, run_load
-from benchmarks.systems.quorate import Quorate
+from benchmarks.harness.systems.load import Load, Sample, fill, run_load
+from benchmarks.harness.systems.quorate import Quorate
 
 LOADS = {
     "SET, 1 connection": Load("SET", 1),

@@ -11,12 +11,12 @@ import multiprocessing
 from collections.abc import Iterator
 
 import redis
-from benchmarks.collection_data import KINDS, LoneMachine, filling
 from benchmarks.comparison import started
-from benchmarks.systems.other_systems import Redis
+from benchmarks.harness.collection_data import KINDS, LoneMachine, filling
+from benchmarks.harness.systems.other_systems import Redis
 
-from quorate.kv.collection import MAX_PACKED_MEMBERS
-from quorate.runtime.memory import resident_bytes
+from quorate.kv.data.collection import MAX_PACKED_MEMBERS
+from quorate.server.process.memory import resident_bytes
 
 
 def commands(kind: str, size: int, keys: int) -> Iterator[list[bytes]]:

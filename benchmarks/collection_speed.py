@@ -11,10 +11,10 @@ import statistics
 
 import redis
 from benchmarks.comparison import mean_ratio, started, wait_until_idle
-from benchmarks.systems.load import VALUE_BYTES, Load, run_load
-from benchmarks.systems.other_systems import Redis
-from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import System
+from benchmarks.harness.systems.load import VALUE_BYTES, Load, run_load
+from benchmarks.harness.systems.other_systems import Redis
+from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.systems.system import System
 
 OPERATIONS = ("LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE")
 

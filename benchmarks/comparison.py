@@ -31,12 +31,12 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.comparison_tables import Results, load_tables, outage_table
-from benchmarks.systems.load import Load, fill, run_load
-from benchmarks.systems.other_systems import Etcd, PySyncObj, Redis, ZooKeeper
-from benchmarks.systems.outage import measure_outage_s
-from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import NotInstalledError, System
+from benchmarks.harness.comparison_tables import Results, load_tables, outage_table
+from benchmarks.harness.systems.load import Load, fill, run_load
+from benchmarks.harness.systems.other_systems import Etcd, PySyncObj, Redis, ZooKeeper
+from benchmarks.harness.systems.outage import measure_outage_s
+from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.systems.system import NotInstalledError, System
 
 SYSTEMS: tuple[type[System], ...] = (Quorate, Etcd, ZooKeeper, PySyncObj, Redis)
 KILLED_SYSTEMS = (Quorate, Etcd, ZooKeeper)

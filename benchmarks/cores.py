@@ -19,9 +19,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.systems.load import Load, fill, run_load
-from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import process_cpu_s
+from benchmarks.harness.systems.load import Load, fill, run_load
+from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.systems.system import process_cpu_s
 
 
 class Setting(NamedTuple):

@@ -17,13 +17,13 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
-from benchmarks.systems.load import Load, generator_command
-from benchmarks.systems.system import Protocol
-from benchmarks.write_load import run
+from benchmarks.harness.systems.load import Load, generator_command
+from benchmarks.harness.systems.system import Protocol
+from benchmarks.harness.write_load import run
 
+from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.raft.configuration import NodeId
-from quorate.runtime.async_clerk import AsyncClerk
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 CLERKS = 8
 PAUSE_S = 3.0

@@ -13,8 +13,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.cluster_watch import ClusterWatch, Span, read_stalls, resident_mib
-from benchmarks.collection_data import KINDS, adding, filling
+from benchmarks.harness.cluster_watch import ClusterWatch, Span, read_stalls, resident_mib
+from benchmarks.harness.collection_data import KINDS, adding, filling
+from benchmarks.harness.write_load import WriteLoad, run
 from benchmarks.snapshot import (
     WATCHED_SERVER,
     is_within,
@@ -24,10 +25,9 @@ from benchmarks.snapshot import (
     wait_until_caught_up,
     wait_without_snapshots,
 )
-from benchmarks.write_load import WriteLoad, run
 
-from quorate.runtime.ask import ask
-from quorate.runtime.local_cluster import QUORATE, LocalCluster
+from quorate.client.connection.ask import ask
+from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 from quorate.wire.resp_client import encode_command
 
 RATE = 1000

@@ -14,11 +14,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.cluster_watch import MIB, ClusterWatch, read_stalls
-from benchmarks.write_load import run
+from benchmarks.harness.cluster_watch import MIB, ClusterWatch, read_stalls
+from benchmarks.harness.write_load import run
 
-from quorate.runtime.ask import ask_statuses
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.client.connection.ask import ask_statuses
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 WATCHED_SERVER = (sys.executable, str(Path(__file__).with_name("watched_server.py")))
 STATUS_TIMEOUT_S = 10.0

@@ -24,14 +24,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 import hiredis
-from benchmarks.long_command_cases import GROUPS, MIB, Case, Group, Words
+from benchmarks.harness.long_command_cases import GROUPS, MIB, Case, Group, Words
+from benchmarks.harness.systems.other_systems import Redis
+from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.systems.system import System
 from benchmarks.snapshot import WATCHED_SERVER
-from benchmarks.systems.other_systems import Redis
-from benchmarks.systems.quorate import Quorate
-from benchmarks.systems.system import System
 
-from quorate.clerk.addresses import parse_address
-from quorate.node.status import NodeStatus
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import NodeStatus
 from quorate.wire.resp_client import encode_commands
 
 TIMEOUT_S = 60.0

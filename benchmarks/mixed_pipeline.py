@@ -14,11 +14,11 @@ from pathlib import Path
 
 import redis
 
-from quorate.clerk.addresses import parse_address
 from quorate.cli.main import main
-from quorate.runtime.ask import ask_statuses
-from quorate.runtime.disk import DirectoryFile
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.client.connection.ask import ask_statuses
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.files.disk import DirectoryFile
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 SYNC_MS = "MIXED_PIPELINE_SYNC_MS"
 """The environment variable with the duration of each sync."""

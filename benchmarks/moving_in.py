@@ -24,14 +24,14 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from benchmarks.sizing_meters import memory_bytes
+from benchmarks.harness.sizing_meters import memory_bytes
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from quorate.clerk.addresses import parse_address
+from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import wall_clock_ms
-from quorate.runtime.local_cluster import QUORATE, LocalCluster
-from quorate.runtime.local_ports import LOOPBACK, free_ports
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
+from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
 PAGE = 500
 WRITES_AT_ONCE = 20

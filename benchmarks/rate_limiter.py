@@ -11,9 +11,9 @@ import argparse
 import redis
 from benchmarks.collection_speed import compare
 from benchmarks.comparison import started
-from benchmarks.systems.load import Load
-from benchmarks.systems.other_systems import Redis
-from benchmarks.systems.quorate import Quorate
+from benchmarks.harness.systems.load import Load
+from benchmarks.harness.systems.other_systems import Redis
+from benchmarks.harness.systems.quorate import Quorate
 
 FIXED_WINDOW = """
 local count = redis.call('INCR', KEYS[1])

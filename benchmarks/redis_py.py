@@ -17,8 +17,8 @@ from pathlib import Path
 import redis
 
 import quorate
-from quorate.clerk.addresses import parse_address
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.protocol.addresses import parse_address
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 ROUNDS = 5
 

@@ -24,11 +24,11 @@ from typing import NamedTuple
 
 import uvloop
 from benchmarks.comparison import mean_ratio, wait_until_idle
-from benchmarks.systems.load import Load, Sample, percentiles_ms, run_load
-from benchmarks.systems.quorate import SecureQuorate
+from benchmarks.harness.systems.load import Load, Sample, percentiles_ms, run_load
+from benchmarks.harness.systems.quorate import SecureQuorate
 
-from quorate.clerk.addresses import parse_address
-from quorate.runtime.ask import ask
+from quorate.client.connection.ask import ask
+from quorate.protocol.addresses import parse_address
 from quorate.wire.resp_client import encode_command
 
 RAMP_UP_S = 0.3

@@ -20,7 +20,8 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from benchmarks.cluster_watch import read_stalls
+from benchmarks.harness.cluster_watch import read_stalls
+from benchmarks.harness.write_load import WriteLoad, run
 from benchmarks.snapshot import (
     WATCHED_SERVER,
     show_latencies,
@@ -28,10 +29,9 @@ from benchmarks.snapshot import (
     show_stall_header,
     show_stalls,
 )
-from benchmarks.write_load import WriteLoad, run
 
 from quorate.runtime.clock import wall_clock_ms
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 CONNECTIONS = 10

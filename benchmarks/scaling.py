@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from benchmarks.cluster_watch import MIB, resident_mib
-from benchmarks.disk_speed import values_per_second
-from benchmarks.line_chart import Line, Panel, chart
-from benchmarks.systems.load import Load, Sample, fill, run_load
-from benchmarks.systems.quorate import Quorate
+from benchmarks.harness.cluster_watch import MIB, resident_mib
+from benchmarks.harness.disk_speed import values_per_second
+from benchmarks.harness.line_chart import Line, Panel, chart
+from benchmarks.harness.systems.load import Load, Sample, fill, run_load
+from benchmarks.harness.systems.quorate import Quorate
 
-from quorate.node.status import NodeStatus
+from quorate.protocol.status import NodeStatus
 
 CONNECTIONS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000)
 VALUE_BYTES = (16, 64, 256, 1024, 4096, 16384, 65536, 262144, 1048576)

@@ -1,4 +1,4 @@
-"""Measures the constants of `docs/sizing.md` on real nodes, and checks its formulas.
+"""Measures the constants of `docs/operate/deploy/sizing.md` on real nodes, and checks its formulas.
 
     python -m benchmarks.sizing [--only constants|check|table]
 
@@ -15,15 +15,21 @@ import signal
 import sys
 import time
 
-from benchmarks.cluster_watch import MIB, disk_mib
-from benchmarks.collection_data import adding
-from benchmarks.sizing_constants import measure_constants, new_cluster
-from benchmarks.sizing_formulas import Case, typical_rows
-from benchmarks.sizing_meters import TIMEOUT_S, memory_bytes, status_of, take_snapshot, usage_of
+from benchmarks.harness.cluster_watch import MIB, disk_mib
+from benchmarks.harness.collection_data import adding
+from benchmarks.harness.sizing_constants import measure_constants, new_cluster
+from benchmarks.harness.sizing_formulas import Case, typical_rows
+from benchmarks.harness.sizing_meters import (
+    TIMEOUT_S,
+    memory_bytes,
+    status_of,
+    take_snapshot,
+    usage_of,
+)
+from benchmarks.harness.write_load import run, send_all
 from benchmarks.snapshot import wait_until_caught_up
-from benchmarks.write_load import run, send_all
 
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 VALUE = b"v" * 300

@@ -19,12 +19,19 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.cluster_watch import MIB, ClusterWatch, Span, Stall, read_stalls, resident_mib
-from benchmarks.write_load import Sample, WriteLoad, run
+from benchmarks.harness.cluster_watch import (
+    MIB,
+    ClusterWatch,
+    Span,
+    Stall,
+    read_stalls,
+    resident_mib,
+)
+from benchmarks.harness.write_load import Sample, WriteLoad, run
 
 from quorate.raft.configuration import NodeId
-from quorate.runtime.cluster_file import ClusterFile
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 VALUE_BYTES = 100
 CONNECTIONS = 50

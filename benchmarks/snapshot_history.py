@@ -14,12 +14,12 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.cluster_watch import disk_mib, resident_mib
-from benchmarks.line_chart import Line, Panel, chart
-from benchmarks.write_load import WriteLoad, run
+from benchmarks.harness.cluster_watch import disk_mib, resident_mib
+from benchmarks.harness.line_chart import Line, Panel, chart
+from benchmarks.harness.write_load import WriteLoad, run
 
 from quorate.raft.configuration import NodeId
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 KEYS = 2_000
 VALUE_BYTES = 100

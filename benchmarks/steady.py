@@ -9,8 +9,8 @@ import argparse
 import asyncio
 from pathlib import Path
 
-from benchmarks.systems.load import Load, run_load
-from benchmarks.systems.quorate import Quorate
+from benchmarks.harness.systems.load import Load, run_load
+from benchmarks.harness.systems.quorate import Quorate
 
 
 def main() -> None:

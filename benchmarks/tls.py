@@ -13,9 +13,9 @@ import sys
 from collections.abc import Sequence
 
 from benchmarks.comparison import installed, mean_ratio, measure, started, warm_up
-from benchmarks.systems.load import Sample, percentiles_ms
-from benchmarks.systems.other_systems import Redis, SecureRedis
-from benchmarks.systems.quorate import Quorate, SecureQuorate
+from benchmarks.harness.systems.load import Sample, percentiles_ms
+from benchmarks.harness.systems.other_systems import Redis, SecureRedis
+from benchmarks.harness.systems.quorate import Quorate, SecureQuorate
 
 SECURE = {Quorate: SecureQuorate, Redis: SecureRedis}
 LOADS = (

@@ -57,7 +57,9 @@ def build_wheel(
                 raise
             sys.stderr.write(f"{failure}\n")
             os.environ["QUORATE_COMPILE"] = "0"
-    sys.stderr.write("Quorate is not compiled, and will be slower: see docs/performance.md\n")
+    sys.stderr.write(
+        "Quorate is not compiled, and will be slower: see docs/reference/performance.md\n"
+    )
     return str(build_meta.build_wheel(wheel_directory, config_settings))
 
 

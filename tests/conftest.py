@@ -12,12 +12,14 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
-from tests.machines import Network, why_impossible
-from tests.processor_time import limit_real_time, pytest_addoption, pytest_runtest_call
+from tests.support.event_loops import pytest_asyncio_loop_factories
+from tests.support.networks import Network, why_impossible
+from tests.support.processor_time import limit_real_time, pytest_addoption, pytest_runtest_call
 
 from quorate.compilation import IS_COMPILED
 
-__all__ = ["pytest_addoption", "pytest_runtest_call"]  # hooks, which pytest finds here
+__all__ = ["pytest_addoption", "pytest_asyncio_loop_factories", "pytest_runtest_call"]  # hooks
+pytest_plugins = ["tests.support.fixtures"]
 
 settings.register_profile(
     "always", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True

@@ -2,7 +2,7 @@ import gc
 import weakref
 
 import pytest
-from tests.slice_timers import EveryPausePoint, run_in_slices
+from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
 from quorate.slices import Slicer, in_parts, pause_point
 

@@ -22,7 +22,7 @@ groups:
           summary: "At least half of the nodes of {{ $labels.job }} do not answer."
           action: >-
             Start the nodes again, with their data directories. Only if those are lost for good,
-            follow docs/disaster.md. If they end at each start, follow docs/failing-command.md.
+            follow docs/operate/disaster.md. If they end at each start, follow docs/operate/failing-command.md.
 
       - alert: QuorateFrequentElections
         expr: increase(quorate_raft_leader_changes_total[15m]) > 5
@@ -62,7 +62,7 @@ groups:
             Look at SLOWLOG GET, end monitors, and spread the clients over the nodes. If
             quorate_node_info says `interpreted`, install the compiled build.
 
-  # `python -m tests.findings_pages` writes the rest from src/quorate/node/findings.
+  # `python -m tests.house.findings_pages` writes the rest from src/quorate/node/findings.
   - name: quorate-findings
     rules:
       - alert: QuorateNoLeader

@@ -1,4 +1,4 @@
-# Scrapes the three nodes of a cluster, and loads the alerts. docs/monitoring.md explains it.
+# Scrapes the three nodes of a cluster, and loads the alerts. docs/operate/monitoring.md explains it.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

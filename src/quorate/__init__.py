@@ -24,7 +24,18 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from quorate import compilation  # noqa: F401 - first: chooses how the other modules are loaded
-from quorate.clerk.errors import (
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle
+from quorate.client.clerk.handles.hashes import HashHandle
+from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
+from quorate.client.clerk.handles.lists import ListHandle
+from quorate.client.clerk.handles.modes import Async, Blocking, InAsyncTransaction, InTransaction
+from quorate.client.clerk.handles.sets import SetHandle
+from quorate.client.clerk.handles.sorted_sets import Scored, SortedSetHandle
+from quorate.client.clerk.transactions import AsyncTransaction, Transaction
+from quorate.client.core.clerk.pending import Pending
+from quorate.client.core.errors import (
     AccessError,
     AuthenticationError,
     ClerkError,
@@ -44,18 +55,7 @@ from quorate.clerk.errors import (
     UnavailableError,
     WrongClusterError,
 )
-from quorate.clerk.pending import Pending
-from quorate.clerk.settings import ClerkSettings
-from quorate.runtime.async_clerk import AsyncClerk
-from quorate.runtime.clerk import Clerk
-from quorate.runtime.handles.distinct import DistinctHandle
-from quorate.runtime.handles.hashes import HashHandle
-from quorate.runtime.handles.lists import ListHandle
-from quorate.runtime.handles.modes import Async, Blocking, InAsyncTransaction, InTransaction
-from quorate.runtime.handles.places import Coordinates, Nearby, PlacesHandle
-from quorate.runtime.handles.sets import SetHandle
-from quorate.runtime.handles.sorted_sets import Scored, SortedSetHandle
-from quorate.runtime.transactions import AsyncTransaction, Transaction
+from quorate.client.core.settings import ClerkSettings
 
 __all__ = [
     "AccessError",
@@ -101,8 +101,8 @@ __all__ = [
 __version__: str
 
 if TYPE_CHECKING:
-    from quorate.runtime.redis_py.blocking import Redis as Redis
-    from quorate.runtime.replicated_machine import ReplicatedMachine
+    from quorate.client.redis_py.blocking import Redis as Redis
+    from quorate.server.replicated_machine import ReplicatedMachine
 else:  # a type checker would otherwise accept any name as an attribute
 
     def __getattr__(name: str) -> object:
@@ -112,11 +112,11 @@ else:  # a type checker would otherwise accept any name as an attribute
 
             return version("quorate")
         if name == "ReplicatedMachine":
-            from quorate.runtime.replicated_machine import ReplicatedMachine  # noqa: PLC0415
+            from quorate.server.replicated_machine import ReplicatedMachine  # noqa: PLC0415
 
             return ReplicatedMachine
         if name == "Redis":
-            from quorate.runtime.redis_py.blocking import Redis  # noqa: PLC0415
+            from quorate.client.redis_py.blocking import Redis  # noqa: PLC0415
 
             return Redis
         if name == "asyncio":  # as `redis.asyncio` after `import redis`

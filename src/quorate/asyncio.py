@@ -3,8 +3,8 @@
 from importlib import import_module
 from typing import Any
 
-from quorate.runtime.redis_py.asynchronous import Redis
-from quorate.runtime.redis_py.names import attribute_of
+from quorate.client.redis_py.asynchronous import Redis
+from quorate.client.redis_py.names import attribute_of
 
 __all__ = ["Redis", "StrictRedis", "from_url"]
 

@@ -32,7 +32,9 @@ def _is_outdated() -> bool:
 
 
 def _hide_compiled_modules() -> None:
-    for folder in map(str, filter(Path.is_dir, [*_PACKAGE.iterdir(), _PACKAGE / "kv/lua"])):
+    for folder in {
+        str(module.parent) for module in _PACKAGE.glob(f"*/**/*{EXTENSION_SUFFIXES[0]}")
+    }:
         sys.path_importer_cache[folder] = FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 

@@ -4,8 +4,8 @@ from importlib import import_module
 from typing import Any
 
 from quorate import asyncio
-from quorate.runtime.redis_py.blocking import Redis
-from quorate.runtime.redis_py.names import attribute_of
+from quorate.client.redis_py.blocking import Redis
+from quorate.client.redis_py.names import attribute_of
 
 __all__ = ["Redis", "StrictRedis", "asyncio", "from_url"]
 

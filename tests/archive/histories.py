@@ -14,7 +14,7 @@ from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 WRITER = "0123abcd"
 CLOCK_OFFSETS = {1: 1_600_000_000_000}

@@ -4,9 +4,9 @@ import runpy
 from pathlib import Path
 
 from quorate.archive.object_store import ArchiveError
-from quorate.cli import serve_options
-from quorate.runtime.archiving.settings import ArchiveSettings
+from quorate.cli.serve import options as serve_options
 from quorate.runtime.stores.folder import FolderStore
+from quorate.server.archiving.settings import ArchiveSettings
 
 
 class LockableStore(FolderStore):

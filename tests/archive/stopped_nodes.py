@@ -2,7 +2,7 @@
 
 from quorate.codec.batch import OpenSession, Submission, encode_batch
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.requests import Transaction, encode_request
+from quorate.kv.formats.entries import Transaction, encode_request
 from quorate.kv.writes import encode_write
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind

@@ -6,11 +6,11 @@ import shutil
 import socket
 
 import pytest
-from tests.archive.s3_server import bucket, minio, set_variables, variables_for
-from tests.cli.running import error_of, quorate
-from tests.integration.cluster import Cluster
-from tests.integration.conftest import start_cluster
-from tests.integration.eventually import eventually
+from tests.archive.stores.s3_server import bucket, minio, set_variables, variables_for
+from tests.support.cluster import Cluster
+from tests.support.eventually import eventually
+from tests.support.fixtures import start_cluster
+from tests.support.running import error_of, quorate
 
 from quorate import Clerk
 

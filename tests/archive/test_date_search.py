@@ -9,8 +9,8 @@ from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog
 
 from quorate.archive.archive import Archive
 from quorate.archive.errors import NoSuchMomentError
-from quorate.archive.moments import Moment, replay_moment
 from quorate.archive.piece_file import PieceContents
+from quorate.archive.points_in_time import Moment, replay_moment
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.retention import remove_old
@@ -18,7 +18,7 @@ from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def archive_of(log, snapshots=(), lost=()):

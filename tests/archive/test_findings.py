@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.archive import short_retention
-from tests.archive.s3_server import bucket, minio
+from tests.archive.stores.s3_server import bucket, minio
 from tests.archive.test_archiving import (
     SMALL_LOG,
     check_is_whole,
@@ -16,10 +16,10 @@ from tests.archive.test_archiving import (
     wait_until_archived,
     write,
 )
-from tests.cli.running import quorate
-from tests.integration.conftest import machines, start_cluster
-from tests.integration.eventually import eventually
-from tests.integration.findings import Observer
+from tests.integration.findings.observer import Observer
+from tests.support.eventually import eventually
+from tests.support.fixtures import machines, start_cluster
+from tests.support.running import quorate
 
 from quorate import Clerk
 

@@ -20,7 +20,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.archive.verification import verify_archive
 from quorate.archive.view import ArchiveView, list_end
 from quorate.codec.origin import NO_ORIGIN, new_origin
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 DAY_MS = 86_400_000
 

@@ -12,7 +12,7 @@ from quorate.raft.configuration import Member
 from quorate.storage.errors import IdentityError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 MEMBER = Member(4, "127.0.0.1:8001", "127.0.0.1:7001", "d" * 32)
 DATE_MS = 1_798_236_447_123

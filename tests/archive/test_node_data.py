@@ -8,18 +8,18 @@ import pytest
 from tests.archive.stopped_nodes import CLIENT, DATE_MS, ORDERED, command, log_of, store_log, writes
 
 from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchMomentError
-from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
+from quorate.archive.points_in_time import Moment
 from quorate.archive.skipping import is_made, make_cluster_without
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import decode_reply
 from quorate.kv.query import Query
-from quorate.kv.requests import decode_reply
 from quorate.raft.configuration import Member, configuration_of
 from quorate.replica.failures import ApplyError, Place
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.wire.announcement import LEVELS
 
 MEMBER = Member(1, "127.0.0.1:8001", "127.0.0.1:7001", "n" * 32)

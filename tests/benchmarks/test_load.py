@@ -2,7 +2,7 @@
 
 import pytest
 import redis
-from benchmarks.systems.load import (
+from benchmarks.harness.systems.load import (
     Load,
     LoadError,
     Sample,
@@ -11,9 +11,9 @@ from benchmarks.systems.load import (
     percentiles_ms,
     run_load,
 )
-from benchmarks.systems.other_systems import Etcd, SecureRedis, ZooKeeper
-from benchmarks.systems.quorate import Quorate, SecureQuorate
-from benchmarks.systems.system import NotInstalledError
+from benchmarks.harness.systems.other_systems import Etcd, SecureRedis, ZooKeeper
+from benchmarks.harness.systems.quorate import Quorate, SecureQuorate
+from benchmarks.harness.systems.system import NotInstalledError
 
 pytestmark = pytest.mark.processes
 SYSTEMS = [

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from benchmarks.sizing_formulas import memory_rows, typical_rows
+from benchmarks.harness.sizing_formulas import memory_rows, typical_rows
 
-PAGE = Path(__file__).parents[2] / "docs/sizing.md"
+PAGE = Path(__file__).parents[2] / "docs/operate/deploy/sizing.md"
 
 
 def test_the_limits_of_small_nodes_are_those_of_the_code():

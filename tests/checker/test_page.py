@@ -5,7 +5,7 @@ import re
 
 import pytest
 from tests.checker.histories import drawn
-from tests.pages import browse, data_of
+from tests.support.pages import browse, data_of
 
 from quorate.testing.checker import Kind, Operation, check
 from quorate.testing.checker.page import MAX_SHOWN, render

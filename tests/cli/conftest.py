@@ -1,16 +1,9 @@
 import asyncio
 
 import pytest
-from tests.cli import running
-from tests.integration.cluster import PATIENT_FOLLOWERS
+from tests.support.cluster import PATIENT_FOLLOWERS
 
-from quorate.runtime.local_cluster import LocalCluster
-
-
-@pytest.fixture(scope="session")
-def quorate():
-    """Runs `quorate ARGUMENTS...` to its end."""
-    return running.quorate
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 
 @pytest.fixture(scope="module")

@@ -5,8 +5,8 @@ import contextlib
 
 import msgspec
 
-from quorate.node.status import MemberStatus, NodeStatus
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.protocol.status import MemberStatus, NodeStatus
+from quorate.runtime.net.local_ports import LOOPBACK
 from quorate.wire.resp_client import encode_command
 
 _STATUS_COMMAND = encode_command(b"QUORATE.STATUS")

@@ -4,7 +4,7 @@ import contextlib
 import socket
 import threading
 
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.runtime.net.local_ports import LOOPBACK
 
 
 @contextlib.contextmanager

@@ -8,11 +8,11 @@ import subprocess
 
 import pytest
 import redis
-from tests.cli.running import QUORATE, Lines, error_of, quorate
-from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.eventually import HANG_S, eventually
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import HANG_S, eventually
+from tests.support.running import QUORATE, Lines, error_of, quorate
 
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
 

@@ -4,13 +4,13 @@ import click
 import msgspec
 import pytest
 
-from quorate.cli.bench import bench
-from quorate.cli.bench_disk import meaning_of
-from quorate.cli.bench_plan import Shape, make_plan
-from quorate.cli.bench_results import MAX_ERROR_KINDS, LoadResult, Tally, format_row, notes_on
-from quorate.cli.errors import CommandFailure
-from quorate.runtime.bench.disk import SyncSpeed
-from quorate.runtime.bench.latencies import Percentiles
+from quorate.admin.errors import CommandFailure
+from quorate.cli.bench.command import bench
+from quorate.cli.bench.disk import meaning_of
+from quorate.cli.bench.plan import Shape, make_plan
+from quorate.cli.bench.results import MAX_ERROR_KINDS, LoadResult, Tally, format_row, notes_on
+from quorate.tools.bench.disk import SyncSpeed
+from quorate.tools.bench.latencies import Percentiles
 
 SERVERS = "--servers 127.0.0.1:7499"
 RESULT = LoadResult(

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from tests.integration.eventually import eventually
+from tests.support.eventually import eventually
 
 pytestmark = pytest.mark.machines
 

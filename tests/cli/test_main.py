@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 import pytest
-from tests.cli.running import QUORATE, error_of, quorate
+from tests.support.running import QUORATE, error_of, quorate
 
 from quorate.cli.environment import unknown_variables, variables_of
 from quorate.cli.main import cli
-from quorate.cli.serve import serve
+from quorate.cli.serve.command import serve
 
 STATUS = "status --servers 127.0.0.1:1 --json"
 NO_ANSWER = "quorate: error: none of these nodes answers: run `quorate explain` to find out why\n"

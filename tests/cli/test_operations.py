@@ -7,10 +7,10 @@ import socketserver
 import threading
 
 import pytest
-from tests.cli.running import error_of, quorate
+from tests.support.running import error_of, quorate
 
-from quorate.runtime.clerk import Clerk
-from quorate.runtime.local_ports import free_ports
+from quorate.client.clerk.blocking import Clerk
+from quorate.runtime.net.local_ports import free_ports
 
 pytestmark = pytest.mark.processes
 

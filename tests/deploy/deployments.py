@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
-from tests.machines import Host
-from tests.name_server import NameServer
+from tests.support.name_server import NameServer
+from tests.support.networks import Host
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 DOCS = DEPLOY.parent / "docs"

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from tests.deploy import deployments
-from tests.integration.eventually import HANG_S, eventually
+from tests.support.eventually import HANG_S, eventually
 
 pytestmark = pytest.mark.machines
 

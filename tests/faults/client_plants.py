@@ -1,8 +1,8 @@
 """Bugs planted in the core of `quorate.Redis`."""
 
-from quorate.ordered.conversation import Conversation
-from quorate.ordered.courier import Courier
-from quorate.ordered.route import Route
+from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.failover import Route
+from quorate.client.core.pipelines.sender import Courier
 
 
 def batch_sent_again_with_new_numbers(patches):

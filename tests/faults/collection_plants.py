@@ -2,13 +2,13 @@
 
 from itertools import count
 
-from quorate.kv import lists
-from quorate.kv.database import Database
-from quorate.kv.database_walk import DatabaseWalk
-from quorate.kv.hash_value import Hash
-from quorate.kv.keyed import Keyed
-from quorate.kv.keyspace import Call, Random
-from quorate.kv.list_value import List
+from quorate.kv.commands import lists
+from quorate.kv.data.database import Database
+from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.list_value import List
+from quorate.kv.table.context import Call, Random
 
 
 def spop_by_own_chance(patches):

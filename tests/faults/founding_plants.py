@@ -3,8 +3,8 @@
 import msgspec
 
 from quorate.codec import origin
-from quorate.node.founding import Founding
-from quorate.node.peer_admission import PeerAdmission
+from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.peer_admission import PeerAdmission
 from quorate.raft.core import Raft
 
 

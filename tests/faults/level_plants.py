@@ -2,8 +2,8 @@
 
 from itertools import count
 
-from quorate.kv.database import Database
-from quorate.kv.hashed_dict import HashedDict
+from quorate.kv.data.database import Database
+from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.clock import ClusterClock
 from quorate.raft.entry import EntryKind
@@ -35,7 +35,7 @@ def keys_are_ordered_by_hash(patches):
                 if start <= position < end:
                     yield position, key, self.get(key)
 
-    patches.setattr("quorate.kv.database.HashedDict", ByHash)
+    patches.setattr("quorate.kv.data.database.HashedDict", ByHash)
 
 
 def old_entries_get_new_rules(patches):

@@ -2,15 +2,15 @@
 
 import msgspec
 
-from quorate.node import peer_admission
-from quorate.node.members import Members
-from quorate.node.orders import OrderStamps
-from quorate.node.own_session import OwnSession
+from quorate.node.cluster import peer_admission
+from quorate.node.cluster.members import Members
+from quorate.node.cluster.orders import OrderStamps
+from quorate.node.requests.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index
 from quorate.raft.configuration import ChangeRefusal, Configuration
 from quorate.raft.core import Raft
-from quorate.raft.leader import Leader
+from quorate.raft.leader.leader import Leader
 from quorate.raft.log import RaftLog
 from quorate.raft.server_state import ServerState
 from quorate.wire import peer_hello

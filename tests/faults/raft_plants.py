@@ -6,11 +6,11 @@ from quorate.raft import core
 from quorate.raft.acceptance import Acceptance
 from quorate.raft.configuration import Configuration
 from quorate.raft.core import Raft
-from quorate.raft.leader import Leader
+from quorate.raft.leader.leader import Leader
+from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.log import RaftLog
 from quorate.raft.messages import AppendEntriesAnswer
 from quorate.raft.persistence import Persistence
-from quorate.raft.reads import ReadRounds
 from quorate.raft.records import Promise
 
 # ---------------------------------------------------------------------- what must be durable

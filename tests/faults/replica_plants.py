@@ -2,10 +2,10 @@
 
 import msgspec
 
-from quorate.node import calls
-from quorate.node.connection import Connection
+from quorate.node.connections.connection import Connection
 from quorate.node.node import Node
-from quorate.node.own_session import OwnSession
+from quorate.node.requests import session_requests as calls
+from quorate.node.requests.own_session import OwnSession
 from quorate.replica import sessions
 from quorate.replica.outcomes import Completed
 from quorate.replica.reads import IndexedReads

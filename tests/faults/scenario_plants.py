@@ -4,18 +4,18 @@ import contextlib
 
 import msgspec
 
-from quorate.node.own_session import OwnSession
-from quorate.node.results import NOT_EXECUTED
+from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.results import NOT_EXECUTED
 from quorate.raft.core import Raft
+from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.messages import PreVote, PreVoteAnswer
 from quorate.raft.ready import LogWrite
 from quorate.raft.remote import RemoteCalls
-from quorate.raft.snapshot_transfer import SnapshotTransfer
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.storage.errors import DiskFullError
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.memory_disk import MemoryFile
+from quorate.testing.simulator.machines.memory_disk import MemoryFile
 
 # ---------------------------------------------------------------------- elections
 

@@ -3,11 +3,11 @@
 from itertools import count
 from weakref import WeakKeyDictionary
 
-from quorate.kv.keyspace import Keyspace
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.lua.runtime import Runtime
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.script_host import ScriptHost
-from quorate.kv.script_store import ScriptStore
+from quorate.kv.scripting.host import ScriptHost
 
 
 def _change_hosts(patches, change):

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from quorate.kv.hashed_dict import Walk
+from quorate.kv.data.hashed_dict import Walk
 from quorate.raft import incoming
 from quorate.raft.core import Raft
 from quorate.raft.delivery import Delivery
@@ -19,7 +19,7 @@ from quorate.storage.snapshot_file import PacedFile
 from quorate.storage.snapshots import Snapshots, named_snapshots
 from quorate.storage.store import Store
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 # ---------------------------------------------------------------------- the state
 

@@ -9,7 +9,7 @@ from quorate.storage import frames, identity, recovery, segments, wal
 from quorate.storage.errors import DiskFailedError, DiskFullError
 from quorate.storage.segments import Segment
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.memory_disk import MemoryDisk, MemoryFile
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, MemoryFile
 from quorate.testing.torture.faulty_disk import FaultyDisk, FaultyFile
 
 

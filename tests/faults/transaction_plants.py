@@ -3,9 +3,9 @@
 import copy
 
 from quorate.kv import transactions
-from quorate.kv.keyspace import Call
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.read_queue import ReadQueue
+from quorate.kv.table.context import Call
+from quorate.node.requests.read_queue import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.wire.resp_reply import encode_reply

@@ -1,10 +1,10 @@
 """Planted bugs of users and permissions."""
 
-from quorate.kv import sections
+from quorate.kv.acl.users import FIRST_USERS
+from quorate.kv.formats import snapshot as sections
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.users import FIRST_USERS
-from quorate.node.guard import Guard
-from quorate.node.logins import Logins
+from quorate.node.auth.logins import Logins
+from quorate.node.authorizer import Guard
 
 
 def only_the_receiving_node_checks(patches):

@@ -8,9 +8,9 @@ from tests.fuzz.drawn_calls import draw_call, first_calls
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.replies import ErrorReply
-from quorate.kv.requests import Request, SetMaxMemory, decode_reply, encode_request
-from quorate.kv.sections import SECTION_BYTES
+from quorate.kv.formats.entries import Request, SetMaxMemory, decode_reply, encode_request
+from quorate.kv.formats.snapshot import SECTION_BYTES
+from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_reply import encode_reply
 
 _NAMES = (*sorted(COMMANDS), *(b"RENAME", b"MOVE", b"COPY", b"PEXPIRE", b"HPEXPIRE") * 4)

@@ -24,13 +24,13 @@ from tests.storage.small_log import (
     writes_before,
 )
 
-from quorate.cli.config_file import load_config_file
-from quorate.cli.errors import CommandFailure
+from quorate.admin.errors import CommandFailure
+from quorate.cli.serve.config_file import load_config_file
 from quorate.codec import crc32c
 from quorate.codec.batch import OpenSession, Operation, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.kv.errors import MalformedError
-from quorate.kv.level1 import Put
+from quorate.kv.formats.level1 import Put
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
@@ -38,15 +38,15 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
-from quorate.runtime.cluster_file import FILE_NAME as CLUSTER_FILE
-from quorate.runtime.cluster_file import ClusterFile, LocalClusterError
 from quorate.storage.disk import Disk
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import encode_frame, frame_offset, scan_frames
 from quorate.storage.identity import FILE_NAME, Identity, load_identity, save_identity
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshot_file import SnapshotWriter, check_snapshot, read_sections
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
+from quorate.tools.local_cluster.cluster_file import FILE_NAME as CLUSTER_FILE
+from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
 MEMBERS = tuple(Member(NodeId(node), f"peer:{node}", f"client:{node}") for node in (1, 2, 3))
 IDENTITY = Identity(

@@ -6,8 +6,8 @@ does not change by itself.
 
 import re
 
-from quorate.kv.arguments import DATES, KEYS
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.table.arguments import DATES, KEYS
 
 MIB = 2**20
 _ADDING = {

@@ -19,12 +19,12 @@ from pathlib import Path
 
 import hiredis
 from tests.fuzz.large_calls import MIB, draw_steps
-from tests.integration.eventually import eventually
+from tests.support.eventually import eventually
 
-from quorate.clerk.addresses import parse_address
 from quorate.node.memory_plan import MemoryPlan
+from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
-from quorate.runtime.local_cluster import QUORATE, LocalCluster
+from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 from quorate.wire.resp_client import encode_command
 
 _OPTIONS = ("--command-timeout-s=600",)

@@ -1,4 +1,4 @@
-"""All fuzz targets, one for each place where bytes from outside come in (docs/testing.md).
+"""All fuzz targets, one for each place where bytes from outside come in.
 
 `test_targets.py` runs them with inputs from Hypothesis, and `python -m tests.fuzz` with those of a
 coverage-guided fuzzer.

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from tests.fuzz.choices import Choices
 
-from quorate.runtime.authority import Authority
-from quorate.runtime.tls_contexts import TlsContexts, load_contexts
-from quorate.runtime.tls_session import RECORD_BYTES, TlsSession, describe_failure
+from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.contexts import TlsContexts, load_contexts
+from quorate.runtime.tls.session import RECORD_BYTES, TlsSession, describe_failure
 from quorate.runtime.tls_settings import CertificateError, TlsFiles, TlsSettings
 from quorate.wire.peer_certificate import Certificate, node_uri, why_unproven
 

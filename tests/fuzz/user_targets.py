@@ -14,15 +14,15 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.codec import crc32c
 from quorate.codec.errors import DecodeError
-from quorate.kv.access import READ_ALL, WRITE
+from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
+from quorate.kv.acl.users import FIRST_USERS, USERS_LEVEL, hash_password
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import Request, Transaction, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.replies import ErrorReply
-from quorate.kv.requests import Request, Transaction, decode_reply, encode_request
-from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
-from quorate.kv.users import FIRST_USERS, USERS_LEVEL, hash_password
+from quorate.kv.table.access import READ_ALL, WRITE
+from quorate.protocol.replies import ErrorReply
 from quorate.storage.users_file import FILE_NAME, load_users, save_users
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.resp_client import encode_command
 
 RULES = (

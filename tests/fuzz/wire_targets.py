@@ -9,12 +9,12 @@ from zlib import crc32
 import msgspec
 from tests.fuzz.choices import Choices
 
+from quorate.client.connection.ask import parse_status
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
-from quorate.node.status import NodeStatus
+from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Membership, NodeId, configuration_of
 from quorate.raft.messages import PeerMessage
-from quorate.runtime.ask import parse_status
 from quorate.wire.errors import PeerProtocolError, ProtocolError
 from quorate.wire.peer_frame import FrameKind, encode_frame
 from quorate.wire.peer_hello import Hello, encode_hello, refuse_reason

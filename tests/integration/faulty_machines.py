@@ -4,16 +4,16 @@ import asyncio
 import contextlib
 import threading
 
-from tests.integration.cluster import PATIENT_FOLLOWERS, Connection
-from tests.integration.findings import Observer
-from tests.integration.impatient import impatient
-from tests.integration.machines import Machines
+from tests.integration.findings.impatient import impatient
+from tests.integration.findings.observer import Observer
+from tests.support.cluster import PATIENT_FOLLOWERS, Connection
+from tests.support.machines import Machines
 
-from quorate.clerk.addresses import parse_address
-from quorate.runtime.cluster_file import LocalMember
-from quorate.runtime.local_ports import LOOPBACK, free_ports
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
 from quorate.testing.torture.proxies import Proxies
+from quorate.tools.local_cluster.cluster_file import LocalMember
 
 
 def observe(machine):

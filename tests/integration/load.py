@@ -3,8 +3,8 @@
 import threading
 from collections import Counter, defaultdict
 
-from quorate.clerk.errors import OutcomeUnknownError
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.core.errors import OutcomeUnknownError
 
 CLERKS = 8
 KEYS = 4

@@ -16,12 +16,12 @@ import redis
 import redis.exceptions
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from tests.integration.eventually import eventually
 from tests.integration.load import Workers
+from tests.support.eventually import eventually
 
-from quorate.clerk.errors import ClerkError, OutcomeUnknownError
-from quorate.runtime.async_clerk import AsyncClerk
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.core.errors import ClerkError, OutcomeUnknownError
 
 KEYS = 4
 CLIENTS_OF_EACH_KIND = 3

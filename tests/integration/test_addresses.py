@@ -3,8 +3,8 @@
 import sys
 
 import pytest
-from tests.integration.eventually import eventually
-from tests.integration.findings import Observer
+from tests.integration.findings.observer import Observer
+from tests.support.eventually import eventually
 
 pytestmark = pytest.mark.machines
 

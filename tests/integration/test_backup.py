@@ -7,19 +7,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.cli.relay import relay
-from tests.cli.running import error_of, quorate
-from tests.integration.cluster import PATIENT_FOLLOWERS, Cluster, Connection
 from tests.integration.compatibility.released import NoHistoryError, released_program
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.machines import QUORATE, Machines
 from tests.storage.backups import state_in, values_in
+from tests.support.cluster import PATIENT_FOLLOWERS, Cluster, Connection
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import QUORATE, Machines
+from tests.support.running import error_of, quorate
 
-from quorate.clerk.addresses import parse_address
-from quorate.cli.backup_download import download_backup
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.runtime.access import ANONYMOUS
-from quorate.runtime.clerk import Clerk
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.backups.download import download_backup
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.connection.access import ANONYMOUS
+from quorate.protocol.addresses import parse_address
+from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

@@ -4,11 +4,11 @@ import signal
 import time
 
 import pytest
-from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.load import Ledger
 from tests.integration.steady_load import MachineStalls, SteadyLoad
+from tests.support.cluster import PATIENT_FOLLOWERS
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 pytestmark = [pytest.mark.processes, pytest.mark.load]
 

@@ -5,9 +5,9 @@ import sys
 import time
 
 import pytest
-from tests.integration.eventually import eventually
-from tests.machines import CLIENT_PORT, PEER_PORT
-from tests.name_server import NameServer
+from tests.support.eventually import eventually
+from tests.support.name_server import NameServer
+from tests.support.networks import CLIENT_PORT, PEER_PORT
 
 pytestmark = pytest.mark.machines
 
@@ -210,8 +210,8 @@ def test_a_joining_node_stops_at_once(alone):
 
 CLERK = """
 import asyncio, sys, time
-from quorate.clerk.errors import UnavailableError
-from quorate.runtime.async_clerk import AsyncClerk
+from quorate.client.core.errors import UnavailableError
+from quorate.client.clerk.asynchronous import AsyncClerk
 
 async def main():
     async with AsyncClerk(sys.argv[1]) as clerk:

@@ -4,11 +4,11 @@ import shutil
 import signal
 
 import pytest
-from tests.integration.cluster import PATIENT_FOLLOWERS
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.machines import Machines
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import Machines
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 pytestmark = pytest.mark.processes
 

@@ -6,10 +6,10 @@ import shutil
 import subprocess
 
 import pytest
-from tests.integration.eventually import HANG_S, eventually
+from tests.support.eventually import HANG_S, eventually
 
 from quorate import Clerk, ClerkSettings
-from quorate.runtime.local_cluster import QUORATE
+from quorate.tools.local_cluster.cluster import QUORATE
 
 pytestmark = pytest.mark.processes
 

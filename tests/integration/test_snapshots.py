@@ -3,8 +3,8 @@
 from statistics import median
 
 import pytest
-from tests.integration.eventually import eventually
 from tests.integration.load import AppendLoad, Ledger, check_each_node
+from tests.support.eventually import eventually
 
 from quorate.storage.segments import MIN_SEGMENT_SIZE
 from quorate.wire.resp_client import encode_command

@@ -4,10 +4,10 @@ import re
 import signal
 
 import pytest
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.findings import Observer
+from tests.integration.findings.observer import Observer
+from tests.support.eventually import HANG_S, eventually
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 pytestmark = pytest.mark.processes
 

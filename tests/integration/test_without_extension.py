@@ -3,10 +3,10 @@
 import sys
 
 import pytest
-from tests.integration.eventually import HANG_S
-from tests.integration.machines import QUORATE, Machines
+from tests.support.eventually import HANG_S
+from tests.support.machines import QUORATE, Machines
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 pytestmark = pytest.mark.processes
 

@@ -11,7 +11,7 @@ from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.errors import CommandError
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_reply import encode_reply
 
 KEYS = (b"a", b"b", b"c")

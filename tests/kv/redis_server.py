@@ -16,8 +16,8 @@ from pathlib import Path
 
 import hiredis
 import pytest
-from tests.integration.eventually import eventually
 from tests.node.cluster import encode
+from tests.support.eventually import eventually
 
 PROGRAM = (
     os.environ.get("REDIS_FOR_TESTS")

@@ -1,11 +1,11 @@
 """A state machine of any level, to which tests send commands as words, encoded as a node does."""
 
-from quorate.kv import level1
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.keys import INTERNAL
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.formats import level1
+from quorate.kv.formats.entries import Request, Transaction, Watched, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query, read
-from quorate.kv.requests import Request, Transaction, Watched, decode_reply, encode_request
 from quorate.wire.announcement import LEVELS
 
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.redis_server import needs_redis
 
-from quorate.kv.doubles import format_double, parse_double
+from quorate.protocol.doubles import format_double, parse_double
 
 
 @given(st.floats(allow_nan=False))

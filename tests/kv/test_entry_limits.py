@@ -5,13 +5,10 @@ from contextlib import contextmanager
 
 import pytest
 from tests.kv.server import Server
-from tests.slice_timers import EveryPausePoint, run_in_slices
+from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
-from quorate.kv.keyspace import MAX_EXCESS_BYTES
-from quorate.kv.level1 import encode_command
-from quorate.kv.replies import OK, ErrorReply, Shape, Shaped
-from quorate.kv.reply_size import reply_bytes
-from quorate.kv.requests import (
+from quorate.kv.data.keyspace import MAX_EXCESS_BYTES
+from quorate.kv.formats.entries import (
     ProposeMaxMemory,
     Request,
     SetMaxMemory,
@@ -21,8 +18,11 @@ from quorate.kv.requests import (
     encode_reply,
     encode_request,
 )
+from quorate.kv.formats.level1 import encode_command
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.kv.writes import decode_long_write
+from quorate.protocol.replies import OK, ErrorReply, Shape, Shaped
+from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import Slicer
 
 MIB = 1024 * 1024

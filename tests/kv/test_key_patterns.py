@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.kv.glob import glob_matches
-from quorate.kv.key_patterns import compile_pattern
+from quorate.kv.table.glob import glob_matches
+from quorate.kv.table.key_patterns import compile_pattern
 
 
 def words(letters, longest):

@@ -4,7 +4,7 @@ import random
 from operator import itemgetter
 
 import pytest
-from tests.slice_timers import run_in_slices
+from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 

@@ -1,7 +1,7 @@
 import pytest
 
 from quorate.kv.errors import CommandError
-from quorate.kv.syntax import Syntax
+from quorate.kv.table.syntax import Syntax
 
 SET = Syntax("SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]")
 

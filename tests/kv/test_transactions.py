@@ -3,12 +3,12 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.kv.like_redis.test_strings import commands, keys, run
 from tests.kv.server import Server
-from tests.kv.test_like_redis import commands, keys, run
 
-from quorate.kv import bits
-from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply
+from quorate.kv.commands.strings import bits
 from quorate.kv.transaction_budget import MAX_REPLY_BYTES, MAX_WORK
+from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 
 def watch(server, *names, database=0):

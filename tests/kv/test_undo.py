@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.kv.comparison import KEYS, call, flat, keys
-from tests.kv.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
+from tests.kv.like_redis.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
 from tests.kv.server import Server
 
-from quorate.kv.hyperloglog_format import DENSE_BYTES
+from quorate.kv.commands.strings.hyperloglog_format import DENSE_BYTES
 
 UNDONE = """
 local at = 1

@@ -3,9 +3,9 @@ import pytest
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import LabWorld
-from quorate.testing.simulator.pace import RealPace, VirtualPace
-from quorate.testing.simulator.scheduler import Scheduler
-from quorate.testing.simulator.tasks import Tasks
+from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.tasks import Tasks
 
 
 @pytest.fixture

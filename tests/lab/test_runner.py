@@ -15,7 +15,7 @@ from quorate.testing.lab.environment.edition import SECOND_US, Edition, Lab, Par
 from quorate.testing.lab.environment.world import CheckFailedError, Scenario
 from quorate.testing.lab.runner import ClockKind, run_scenario
 from quorate.testing.lab.suite import ON_REQUEST, SCENARIOS, choose, find
-from quorate.testing.simulator.tasks import Future
+from quorate.testing.simulator.machines.tasks import Future
 
 ROOT = Path(__file__).parent.parent.parent
 

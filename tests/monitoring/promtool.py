@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.node.metrics import METRICS
+from quorate.node.monitoring.metrics import METRICS
 
 DEPLOYED = Path(__file__).parents[2] / "deploy/monitoring"
 needs_promtool = pytest.mark.skipif(

@@ -21,7 +21,7 @@ from quorate.node.backup_jobs import BackupFailed, BackupJobs
 from quorate.node.limits import NodeLimits
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
-from quorate.node.status import NodeInfo
+from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.settings import Settings
@@ -29,7 +29,7 @@ from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.storage.errors import CorruptionError, DiskFullError
 from quorate.storage.snapshots import read_chunk, write_chunk
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.peer_hello import Hello
 

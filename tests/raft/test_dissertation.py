@@ -1,4 +1,4 @@
-"""What the core does beyond Figure 2: Ongaro's dissertation, and our own rules (docs/raft.md).
+"""What the core does beyond Figure 2: Ongaro's dissertation, and docs/internals/raft.md.
 
 All servers run production settings here, unless a test says otherwise.
 """

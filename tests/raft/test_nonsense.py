@@ -1,7 +1,7 @@
 """Impossible messages of a broken member are ignored.
 
-Raft trusts its members (docs/raft.md), but an answer counts only if it fits a request. The fuzz
-tests of whole nodes (`tests/fuzz`) found each of these cases.
+Raft trusts its members (docs/internals/raft.md), but an answer counts only if it fits a request.
+The fuzz tests of whole nodes (`tests/fuzz`) found each of these cases.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The Raft paper (Ongaro and Ousterhout, extended version), sentence by sentence.
 
 Each test quotes the rule that it shows. The servers run plain Figure 2; only §8 needs what
-production adds. Where the core departs from the paper is in docs/raft.md and has its tests in
-test_dissertation.py.
+production adds. Where the core departs from the paper is in docs/internals/raft.md and has its
+tests in test_dissertation.py.
 """
 
 from __future__ import annotations

@@ -14,7 +14,8 @@ from tests.raft.cluster import Cluster, Server, durable_state
 
 from quorate.raft.configuration import NodeId, configuration_of
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
-from quorate.raft.leader import STANDSTILL_TIMEOUTS
+from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
+from quorate.raft.leader.snapshot_transfer import MAX_PATIENCE, STUCK_AFTER_REPEATS
 from quorate.raft.log import MAX_FREED_ENTRIES
 from quorate.raft.messages import (
     AppendEntries,
@@ -30,7 +31,6 @@ from quorate.raft.messages import (
 from quorate.raft.ready import ForwardLost, ReadyRead
 from quorate.raft.settings import Settings
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
-from quorate.raft.snapshot_transfer import MAX_PATIENCE, STUCK_AFTER_REPEATS
 
 PRODUCTION = Settings(max_chunk_bytes=8)
 PLAIN = Settings(pre_vote=False, check_quorum=False, no_op=False, max_chunk_bytes=8)

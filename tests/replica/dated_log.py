@@ -2,8 +2,8 @@
 
 from quorate.archive.replay import Replay
 from quorate.codec.batch import OpenSession, Submission, encode_batch
+from quorate.kv.formats.entries import Request, decode_reply, encode_request
 from quorate.kv.query import read
-from quorate.kv.requests import Request, decode_reply, encode_request
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level

@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog, encoded
 
 from quorate.archive.replay import Replay
-from quorate.kv.replies import NULL_ARRAY, OK
-from quorate.kv.requests import Transaction, Watched
+from quorate.kv.formats.entries import Transaction, Watched
+from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.transfer.snapshot import records_of
 
 ERRORS = pytest.mark.parametrize("error_ms", [YEAR_MS, -YEAR_MS, 1000 - START_MS])

@@ -4,7 +4,7 @@ from itertools import repeat
 
 import pytest
 
-from quorate.kv.contents import KeyspaceHash
+from quorate.kv.formats.contents import KeyspaceHash
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.comparison.digester import Digester
 from quorate.replica.settings import SnapshotSettings

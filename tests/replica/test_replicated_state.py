@@ -12,10 +12,10 @@ from quorate.codec.batch import (
     encode_batch,
 )
 from quorate.codec.errors import DecodeError
-from quorate.kv.level1 import Append, Delete, Put
+from quorate.kv.formats.entries import OK_REPLY
+from quorate.kv.formats.level1 import Append, Delete, Put
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
-from quorate.kv.requests import OK_REPLY
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable

@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.codec.batch import OpenSession, Submission, SubmissionOutcomes
+from quorate.kv.formats.entries import decode_reply
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import decode_reply
 from quorate.replica import sessions
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits

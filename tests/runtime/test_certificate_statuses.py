@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from quorate.runtime.certificate_statuses import certificate_statuses
+from quorate.runtime.tls.certificate_statuses import certificate_statuses
 from quorate.runtime.tls_settings import TlsFiles
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)

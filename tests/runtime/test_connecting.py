@@ -9,14 +9,14 @@ import time
 import pytest
 import uvloop
 
-from quorate.clerk.addresses import Address
-from quorate.runtime.connecting import (
+from quorate.protocol.addresses import Address
+from quorate.runtime.net.connecting import (
     ATTEMPT_DELAY_S,
     alternate_families,
     connect,
     connect_blocking,
 )
-from quorate.runtime.names import HostAddress
+from quorate.runtime.net.resolver import HostAddress
 
 _numbers = itertools.count()
 HERE, SILENT, REFUSING, ALSO_SILENT = "127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from quorate.runtime import local_ports
-from quorate.runtime.local_ports import LOOPBACK, free_ports, is_free
+from quorate.runtime.net import local_ports
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports, is_free
 
 
 def test_a_port_with_a_listener_is_in_use():
@@ -23,7 +23,7 @@ def test_a_check_does_not_block_the_port():
     # the other one fail with "address already in use".
     (port,) = free_ports(1)
     program = (
-        "from quorate.runtime.local_ports import is_free\n"
+        "from quorate.runtime.net.local_ports import is_free\n"
         f"print(is_free({port}), flush=True)\nwhile True: is_free({port})"
     )
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as looking:

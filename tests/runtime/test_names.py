@@ -10,8 +10,8 @@ import time
 import pytest
 import uvloop
 
-from quorate.runtime import names
-from quorate.runtime.names import MAX_KEPT_NAMES, MAX_LOOK_UPS, PATIENCE_S, HostNotFoundError
+from quorate.runtime.net import resolver as names
+from quorate.runtime.net.resolver import MAX_KEPT_NAMES, MAX_LOOK_UPS, PATIENCE_S, HostNotFoundError
 
 LOOK_UP = socket.getaddrinfo
 _numbers = itertools.count()

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from quorate.runtime.tcp import (
+from quorate.runtime.net.tcp import (
     KEEPALIVE_IDLE_S,
     KEEPALIVE_INTERVAL_S,
     KEEPALIVE_PROBES,

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.runtime.text_files import TextError, text_lines
+from quorate.runtime.files.text_files import TextError, text_lines
 
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-32")
 texts = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\r\n\x1a\ufeff\0"))

@@ -26,7 +26,7 @@ checks that the scenarios notice the failures.
 """
 
 import pytest
-from tests.integration.machines import Machines
+from tests.support.machines import Machines
 
 
 @pytest.fixture

@@ -68,7 +68,10 @@ def test_no_module_reads_the_wall_clock():
     read = {(name, what) for name, what in clocks_read() if what not in {*OTHER_CLOCKS, "sleep"}}
     assert read == {
         # For the lines of a log, and for the time at which a torture began.
-        *{("runtime/background_output.py", "time"), ("runtime/log_lines.py", "from datetime")},
+        *{
+            ("server/process/background_output.py", "time"),
+            ("server/process/log_lines.py", "from datetime"),
+        },
         ("testing/torture/command.py", "from datetime"),
         # For the dates of certificates.
         *{
@@ -76,9 +79,9 @@ def test_no_module_reads_the_wall_clock():
             for name in ("authority", "certificate_statuses")
         },
         ("node/findings/files.py", "from datetime"),
-        ("runtime/expiry.py", "from datetime"),
+        ("admin/certificate_expiry.py", "from datetime"),
         # These only format and parse the dates of an archive.
-        *{("archive/names.py", "from datetime"), ("cli/moment_text.py", "from datetime")},
+        *{("archive/names.py", "from datetime"), ("cli/common/point_in_time.py", "from datetime")},
         ("runtime/stores/s3_client.py", "from datetime"),
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.

@@ -3,9 +3,9 @@
 import pytest
 from tests.simulation.cluster import SECOND, TIMEOUT, Cluster, settings, term_of, value_at
 
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
-from quorate.testing.simulator.network import links_between
+from quorate.testing.simulator.machines.network import links_between
 
 AWAY = 20 * TIMEOUT
 

@@ -10,12 +10,12 @@ import subprocess
 import time
 
 import pytest
-from tests.integration.cluster import Connection
-from tests.integration.eventually import eventually
+from tests.support.cluster import Connection
+from tests.support.eventually import eventually
 
-from quorate.kv.replies import ErrorReply
-from quorate.runtime.clerk import Clerk
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.client.clerk.blocking import Clerk
+from quorate.protocol.replies import ErrorReply
+from quorate.runtime.net.local_ports import LOOPBACK
 
 pytestmark = pytest.mark.processes
 

@@ -8,7 +8,7 @@ was space again (etcd).
 Here a segment of the log gets its space before anything is written to it. If there is none, the
 node stops before it promises anything that depends on the write, and the others go on serving. The
 next start removes the unfinished segment; with free space the node then catches up by itself.
-(`tests/runtime/test_server.py` uses a file system that is really full.)
+(`tests/server/test_server.py` uses a file system that is really full.)
 """
 
 import pytest

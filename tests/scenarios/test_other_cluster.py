@@ -11,11 +11,11 @@ majority and changes nothing, not even its own data; with its former data it is 
 """
 
 import pytest
-from tests.integration.cluster import Connection
 from tests.integration.test_node_identity import serves, wait_for_log
+from tests.support.cluster import Connection
 
-from quorate.kv.replies import ErrorReply
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.protocol.replies import ErrorReply
+from quorate.runtime.net.local_ports import LOOPBACK
 
 pytestmark = pytest.mark.processes
 

@@ -17,9 +17,9 @@ on meanwhile, so that it can notice the pause, or stood still.
 import pytest
 from tests.simulation.cluster import MS, SECOND, Cluster, settings
 
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
-from quorate.testing.simulator.network import links_between
+from quorate.testing.simulator.machines.network import links_between
 
 SHORT_TIMEOUTS = Settings(
     election_timeout_us=100 * MS, heartbeat_interval_us=20 * MS, append_timeout_us=30 * MS

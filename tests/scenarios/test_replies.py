@@ -3,7 +3,7 @@
 import pytest
 from tests.simulation.cluster import LIMITS, MS, SECOND, Cluster, settings, value_at
 
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
 from quorate.testing.simulator.settings import PERFECT, NetworkFaults
 

@@ -9,11 +9,11 @@ import subprocess
 import time
 
 import pytest
-from tests.integration.cluster import PATIENT_FOLLOWERS, Connection
-from tests.integration.eventually import eventually
+from tests.support.cluster import PATIENT_FOLLOWERS, Connection
+from tests.support.eventually import eventually
 
-from quorate.kv.replies import ErrorReply
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.protocol.replies import ErrorReply
+from quorate.runtime.net.local_ports import LOOPBACK
 
 pytestmark = pytest.mark.processes
 

@@ -15,14 +15,14 @@ from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
-from quorate.testing.simulator.clock import Clock
-from quorate.testing.simulator.invariants import Invariants
-from quorate.testing.simulator.network import Network, links_between
-from quorate.testing.simulator.scheduler import Scheduler, Trace
-from quorate.testing.simulator.server import SimulatedServer
+from quorate.testing.simulator.checks.invariants import Invariants
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.network import Network, links_between
+from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.snapshot_jobs import AppliedState
+from quorate.testing.simulator.machines.stream import Stream
 from quorate.testing.simulator.settings import PERFECT, ServerSettings
-from quorate.testing.simulator.snapshot_jobs import AppliedState
-from quorate.testing.simulator.stream import Stream
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
 MS = 1_000

@@ -2,15 +2,15 @@
 
 from tests.simulation.cluster import MS, Cluster, address, value_at
 
-from quorate.clerk.settings import ClerkSettings
+from quorate.client.core.settings import ClerkSettings
 from quorate.kv.query import read
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.testing.simulator.clients import LargeValuesClient, PlainClient
-from quorate.testing.simulator.history import History
+from quorate.testing.simulator.checks.history import History
 from quorate.testing.simulator.settings import ClientSettings, ServerSettings
+from quorate.testing.simulator.workloads.clients import LargeValuesClient, PlainClient
 
 LARGE_VALUES = 4
 """With as many large values, a snapshot has several sections and is sent in several pieces."""

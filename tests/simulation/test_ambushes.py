@@ -5,7 +5,7 @@ import random
 from tests.simulation.cluster import SECOND
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster
 
-from quorate.testing.simulator.ambushes import LeaderAmbush, SnapshotAmbush
+from quorate.testing.simulator.faults.ambushes import LeaderAmbush, SnapshotAmbush
 
 
 def run_with(ambush, cluster, duration_us):

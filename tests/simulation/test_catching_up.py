@@ -13,7 +13,7 @@ from tests.simulation.cluster import MS, SECOND, address
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 
 from quorate.node.settings import NodeSettings
-from quorate.raft.leader import STANDSTILL_TIMEOUTS
+from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.testing.simulator.settings import ServerSettings

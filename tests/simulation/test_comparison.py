@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.kv import level1
+from quorate.kv.formats import level1
 from quorate.replica.replica import Replica
+from quorate.testing.simulator.checks.invariants import Invariants
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.invariants import Invariants
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.world import World
 

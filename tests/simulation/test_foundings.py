@@ -6,11 +6,11 @@ import pytest
 
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId
-from quorate.testing.simulator.clock import Clock
 from quorate.testing.simulator.foundings import simulate_foundings
-from quorate.testing.simulator.network import Network, links_between
-from quorate.testing.simulator.scheduler import Scheduler, Trace
-from quorate.testing.simulator.server import SimulatedServer
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.network import Network, links_between
+from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
+from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import PERFECT, ServerSettings
 
 SETTINGS = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=16_384)

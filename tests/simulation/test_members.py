@@ -6,9 +6,10 @@ import pytest
 from tests.simulation.cluster import SECOND, Cluster
 
 from quorate.raft.configuration import Configuration, Member, NodeId
+from quorate.testing.simulator.checks.configurations import CommittedConfigurations
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.operator import Operator
-from quorate.testing.simulator.tolerance import CommittedConfigurations, Tolerance
+from quorate.testing.simulator.faults.tolerance import Tolerance
+from quorate.testing.simulator.workloads.operator import Operator
 
 
 class OperatedCluster(Cluster):

@@ -10,14 +10,14 @@ from tests.simulation.cluster import Cluster
 from quorate.node.gateway import Gateway
 from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
+from quorate.testing.simulator.checks.memory import check_memory
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.faults import KINDS
-from quorate.testing.simulator.memory import check_memory
-from quorate.testing.simulator.network import Network
+from quorate.testing.simulator.faults.schedule import KINDS
+from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.rare_events import RARE_EVENTS, count_rare_events
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.runner import record, shrink, simulate
-from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.world import World
 
 OPTIONS = RunOptions(seed=7, seconds=4)

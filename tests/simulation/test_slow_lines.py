@@ -11,8 +11,8 @@ from tests.simulation.cluster import SECOND, Cluster, address, settings
 
 from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
-from quorate.testing.simulator import slow_line
-from quorate.testing.simulator.clients import LargeValuesClient
+from quorate.testing.simulator.machines import slow_line
+from quorate.testing.simulator.workloads.clients import LargeValuesClient
 
 MEGABYTE = 1_000_000
 MBIT = 1_000_000 // 8

@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.pace import RealPace, VirtualPace
-from quorate.testing.simulator.scheduler import Scheduler
-from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 
 @pytest.fixture(params=[VirtualPace, RealPace])

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from quorate.runtime.disk import DirectoryDisk
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disk import Disk
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 @pytest.fixture(params=["memory", "directory"])

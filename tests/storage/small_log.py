@@ -11,7 +11,7 @@ from quorate.storage.frames import scan_frames
 from quorate.storage.recovery import LogContents, recover_log
 from quorate.storage.segments import segment_name
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 SEGMENT_SIZE = 2048
 SEGMENTS = (1, 2, 3)

@@ -7,7 +7,7 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.disk import Disk
 from quorate.storage.snapshots import SnapshotPart, Snapshots
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 SEGMENT_SIZE = 1024
 MEMBERS = tuple(Member(NodeId(node), f"h:{node}") for node in (1, 2, 3))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.runtime.disk import DirectoryDisk
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import (
     DirectoryAccessError,
     DirectoryInUseError,
@@ -49,7 +49,7 @@ def test_open_directory_is_locked(tmp_path):
 
 def test_lock_ends_with_its_process(tmp_path):
     script = (
-        "import sys; from quorate.runtime.disk import DirectoryDisk; "
+        "import sys; from quorate.runtime.files.disk import DirectoryDisk; "
         "disk = DirectoryDisk(sys.argv[1]); print('locked', flush=True); sys.stdin.read()"
     )
     with subprocess.Popen(

@@ -21,7 +21,7 @@ from quorate.storage.errors import IdentityError, NoDataError, RecoveryError
 from quorate.storage.identity import load_identity, save_identity
 from quorate.storage.snapshots import SnapshotPart
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 SEGMENT_SIZE = 1024
 ME = NodeId(2)

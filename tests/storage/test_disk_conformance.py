@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.runtime.disk import DirectoryDisk
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFailedError
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
 
 

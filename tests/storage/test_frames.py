@@ -20,7 +20,7 @@ from quorate.storage.frames import (
     read_frame,
     scan_frames,
 )
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 FILE_SIZE = 8192
 
@@ -146,7 +146,7 @@ def test_changed_byte_is_damage(contents, mask, data):
     changed = flip(whole, at, mask)
     sector = next(sector for sector in sectors_of(frame) if at in sector)
     # One change looks like a torn frame: in the last frame, the only byte of a sector that was not
-    # zero became zero. See docs/wal.md.
+    # zero became zero. See docs/internals/files.md.
     assume(number < len(frames) - 1 or any(changed[at] for at in sector) or not whole[at])
     found = scan_frames(changed)
     assert found.frames == frames[:number]

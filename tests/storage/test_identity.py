@@ -15,7 +15,7 @@ from quorate.storage.identity import (
     load_identity,
     save_identity,
 )
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 IDENTITY = Identity(
     cluster_id="c1",

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import DiskFailedError, DiskFullError
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 SEEDS = range(60)
 

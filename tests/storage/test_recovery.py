@@ -21,7 +21,7 @@ from quorate.storage.segments import (
     SPARE,
     segment_name,
 )
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def put_segment(disk: Disk, number: int, *records: LogRecord, first_sequence: int = 1) -> None:

@@ -16,7 +16,7 @@ from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.snapshot_file import FORMAT_VERSION
 from quorate.storage.snapshots import SnapshotPart, Snapshots, snapshot_name
 from quorate.storage.store import Store
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 
 def store_with(*writes: LogWrite) -> tuple[MemoryDisk, Store]:

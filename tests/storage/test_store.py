@@ -14,7 +14,7 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.errors import CorruptionError, DiskFullError, IdentityError, NoDataError
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshots import SnapshotPart
-from quorate.testing.simulator.memory_disk import MemoryDisk
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 ENTRY = Entry(1, 1, 5, EntryKind.DATA, b"data")
 

@@ -22,7 +22,7 @@ from quorate.storage.errors import DiskFailedError, DiskFullError, IdentityError
 from quorate.storage.recovery import LogContents
 from quorate.storage.store import Store
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.memory_disk import MemoryDisk, StoppedError
+from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 State = tuple[int, NodeId | None, tuple[Entry, ...]]
 EMPTY: State = (0, None, ())

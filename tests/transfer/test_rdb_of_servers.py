@@ -11,8 +11,8 @@ from pathlib import Path
 
 import hiredis
 import pytest
-from tests.integration.eventually import eventually
 from tests.kv.redis_server import Redis
+from tests.support.eventually import eventually
 from tests.transfer.contents import Key, keys_in, keys_of_server
 from tests.transfer.rdb_bytes import VALUES, checked
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill

@@ -8,10 +8,10 @@ from tests.transfer.contents import Key, keys_in, keys_of_server
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 
 from quorate.codec.log import decode_record
-from quorate.kv.keyspace import MAX_FREED
+from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
-from quorate.kv.replies import ErrorReply, Shaped, SimpleString
+from quorate.protocol.replies import ErrorReply, Shaped, SimpleString
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord, SourceError

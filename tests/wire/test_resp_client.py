@@ -3,7 +3,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.wire.helpers import cut, one_by_one
 
-from quorate.kv.replies import ErrorReply, SimpleString
+from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
 from quorate.wire.resp_limits import RequestLimits

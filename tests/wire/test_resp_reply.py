@@ -3,7 +3,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.replies import ErrorReply, SimpleString
+from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.wire.resp_reply import (
     OK,
     encode_array,

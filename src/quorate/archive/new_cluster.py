@@ -10,7 +10,8 @@ microseconds. No cluster commits a million entries a second.
 from itertools import islice
 
 from quorate.archive.replay import Replay
-from quorate.codec.origin import Predecessor, new_origin
+from quorate.codec.origin import new_origin
+from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Configuration, Member
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.disk import Disk

@@ -8,7 +8,7 @@ from contextlib import closing
 from quorate.archive.date_search import DateSearch, read_head
 from quorate.archive.errors import DamageError, NoSuchMomentError
 from quorate.archive.memory import load_memory
-from quorate.archive.moments import LATEST, Moment, advice_on_unix_time
+from quorate.archive.points_in_time import LATEST, Moment, advice_on_unix_time
 from quorate.archive.replay import Position, Replay
 from quorate.codec.batch import Submission, decode_batch
 from quorate.codec.errors import DecodeError

@@ -10,7 +10,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.kv.lua.self_check import LuaDiffersError, check_lua
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
-from quorate.kv.replies import Reply
+from quorate.protocol.replies import Reply
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replicated_state import ReplicatedState, check_level, decode_level
 from quorate.replica.sessions import SessionTable

@@ -14,11 +14,11 @@ No log has to record that, because the new cluster begins with a snapshot of the
 
 from collections.abc import Callable, Collection
 
-from quorate.archive.moments import Moment
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
-from quorate.kv.replies import ErrorReply
-from quorate.kv.requests import encode_reply
+from quorate.archive.points_in_time import Moment
+from quorate.kv.formats.entries import encode_reply
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.failures import Interceptor, Place

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import NamedTuple
 
-from quorate.archive.moments import Moment
 from quorate.archive.names import ArchivedSnapshot
+from quorate.archive.points_in_time import Moment
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Position, Replay
 

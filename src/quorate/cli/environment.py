@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 
 import click
 
-from quorate.cli.cluster_options import CLUSTER_VARIABLES
+from quorate.cli.common.cluster_options import CLUSTER_VARIABLES
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
@@ -37,8 +37,8 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     # All others belong to `serve`, which is slow to import: `quorate get` usually does without.
     from difflib import get_close_matches  # noqa: PLC0415
 
-    from quorate.cli.serve import serve  # noqa: PLC0415
-    from quorate.cli.serve_options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
+    from quorate.cli.serve.command import serve  # noqa: PLC0415
+    from quorate.cli.serve.options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
 
     known = [*_OF_ALL_COMMANDS, ADMIN_PASSWORD_VARIABLE]
     known += [name for option in serve.params for name in variables_of(option)]

@@ -9,37 +9,37 @@ from typing import NoReturn
 import click
 from click.core import ParameterSource
 
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import show_help_without_command
+from quorate.cli.common.streams import prepare_streams
 from quorate.cli.environment import unknown_variables, variables_of
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.log_format import anticipate_log_format
-from quorate.cli.parameters import show_help_without_command
-from quorate.cli.streams import prepare_streams
+from quorate.cli.serve.log_format import anticipate_log_format
 from quorate.compilation import BUILD
-from quorate.runtime.system_errors import explained
+from quorate.runtime.files.system_errors import explained
 
 _COMMANDS = {
-    "serve": "quorate.cli.serve",
-    "up": "quorate.cli.up",
+    "serve": "quorate.cli.serve.command",
+    "up": "quorate.cli.cluster.up",
     "demo": "quorate.testing.demo.command",
     "torture": "quorate.testing.torture.command",
     "lab": "quorate.testing.lab.command",
     "swarm": "quorate.testing.swarm.command",
-    "status": "quorate.cli.status",
-    "explain": "quorate.cli.explain",
-    "acknowledge": "quorate.cli.acknowledge",
-    "member": "quorate.cli.member",
-    "upgrade": "quorate.cli.upgrade",
-    "date": "quorate.cli.date",
-    "cert": "quorate.cli.cert",
-    "compare": "quorate.cli.compare",
-    "snapshot": "quorate.cli.snapshot",
-    "backup": "quorate.cli.backup",
-    "recover": "quorate.cli.recover",
-    "restore": "quorate.cli.restore",
-    "verify": "quorate.cli.verify",
-    "export": "quorate.cli.export",
-    "import": "quorate.cli.importing",
-    "bench": "quorate.cli.bench",
+    "status": "quorate.cli.cluster.status",
+    "explain": "quorate.cli.cluster.explain",
+    "acknowledge": "quorate.cli.cluster.acknowledge",
+    "member": "quorate.cli.cluster.member",
+    "upgrade": "quorate.cli.cluster.upgrade",
+    "date": "quorate.cli.cluster.date",
+    "cert": "quorate.cli.cluster.cert",
+    "compare": "quorate.cli.cluster.compare",
+    "snapshot": "quorate.cli.cluster.snapshot",
+    "backup": "quorate.cli.backups.backup",
+    "recover": "quorate.cli.backups.recover",
+    "restore": "quorate.cli.backups.restore",
+    "verify": "quorate.cli.backups.verify",
+    "export": "quorate.cli.transfer.export",
+    "import": "quorate.cli.transfer.importing",
+    "bench": "quorate.cli.bench.command",
     "put": "quorate.cli.operations",
     "append": "quorate.cli.operations",
     "incr": "quorate.cli.operations",
@@ -47,7 +47,7 @@ _COMMANDS = {
     "delete": "quorate.cli.operations",
     "ttl": "quorate.cli.operations",
     "scan": "quorate.cli.operations",
-    "shell": "quorate.cli.shell",
+    "shell": "quorate.cli.shell.command",
     "check": "quorate.testing.checker.command",
 }
 

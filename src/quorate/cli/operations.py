@@ -11,20 +11,21 @@ from typing import Any
 
 import click
 
-from quorate.clerk.arguments import MAX_TTL_S
-from quorate.clerk.errors import (
+from quorate.admin.access_advice import with_advice
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.one_cluster import check_one_cluster
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.parameters import Seconds, WholeNumber
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.connection.access import Access
+from quorate.client.core.clerk.arguments import MAX_TTL_S
+from quorate.client.core.errors import (
     AccessError,
     CommandError,
     NotExecutedError,
     OutcomeUnknownError,
     UnavailableError,
 )
-from quorate.cli.cluster_options import cluster_options, with_advice
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.one_cluster import check_one_cluster
-from quorate.cli.parameters import Seconds, WholeNumber
-from quorate.runtime.access import Access
-from quorate.runtime.clerk import Clerk
 
 _timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
     "--timeout",

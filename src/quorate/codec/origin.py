@@ -2,7 +2,7 @@
 
 The operator chooses a cluster's id, and may use it twice. The *identity* is a hash of the random
 ids of the data directories that founded the cluster. So the founders compute it without a leader,
-and no other founding has it. `node.founding` tells how a node gets its origin.
+and no other founding has it. `node.cluster.founding` tells how a node gets its origin.
 """
 
 import hashlib
@@ -11,21 +11,13 @@ from typing import Annotated
 
 import msgspec
 
+from quorate.protocol.predecessor import Name, Predecessor
 from quorate.raft.configuration import MAX_MEMBERS, NodeId
 
 IDENTITY_LEVEL = 7
 """From this level on, each cluster has an identity."""
 MAX_PREDECESSORS = 8
 """Older ones are forgotten."""
-
-_Text = Annotated[str, msgspec.Meta(max_length=256)]
-
-
-class Predecessor(msgspec.Struct, frozen=True):
-    """A cluster that another was restored or recovered from; `identity` is empty if it had none."""
-
-    cluster_id: _Text
-    identity: _Text
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -39,8 +31,8 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         predecessors: the clusters that it was restored or recovered from, newest first.
     """
 
-    identity: _Text = ""
-    founders: Annotated[dict[NodeId, _Text], msgspec.Meta(max_length=MAX_MEMBERS)] = {}
+    identity: Name = ""
+    founders: Annotated[dict[NodeId, Name], msgspec.Meta(max_length=MAX_MEMBERS)] = {}
     predecessors: Annotated[tuple[Predecessor, ...], msgspec.Meta(max_length=MAX_PREDECESSORS)] = ()
 
     def lineage(self, cluster_id: str) -> tuple[Predecessor, ...]:

@@ -9,22 +9,21 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv import level1, sections, transaction_budget, transactions
-from quorate.kv.access import categories_of
+from quorate.kv import transaction_budget, transactions
+from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.collection import COLLECTIONS_LEVEL
-from quorate.kv.errors import CommandError, out_of_memory
-from quorate.kv.keyspace import (
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
+from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
     LARGEST_VALUE_BYTES,
-    STEPS_PER_PAUSE,
-    Call,
     Keyspace,
 )
-from quorate.kv.query import Figures, Query
-from quorate.kv.replies import NULL_ARRAY, OK, ErrorReply, Reply
-from quorate.kv.requests import (
+from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.formats import level1
+from quorate.kv.formats import snapshot as sections
+from quorate.kv.formats.entries import (
     DROPPED_REPLY,
     LONG_WRITE_BYTES,
     OK_REPLY,
@@ -39,10 +38,12 @@ from quorate.kv.requests import (
     Watched,
     encode_reply,
 )
-from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
-from quorate.kv.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
+from quorate.kv.query import Figures, Query
+from quorate.kv.table.access import categories_of
+from quorate.kv.table.context import STEPS_PER_PAUSE, Call
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORD_STEPS, WORK_LEVEL
 from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
+from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.slices import pause_point
 
 _encode: Final = msgspec.msgpack.Encoder().encode

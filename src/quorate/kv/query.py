@@ -3,7 +3,7 @@
 import msgspec
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.definition import Command
+from quorate.kv.table.definition import Command
 
 
 class Query(msgspec.Struct, frozen=True, gc=False):

@@ -1,14 +1,14 @@
 """The limits of a transaction up to level 6, which never change: a command beyond them fails."""
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
-from quorate.kv.common_bytes import lcs_work
-from quorate.kv.definition import Command
+from quorate.kv.commands.inspection import MAX_SAMPLES, inspected_members
+from quorate.kv.commands.strings.lcs import lcs_work
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
+from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
-from quorate.kv.inspection import MAX_SAMPLES, inspected_members
-from quorate.kv.keyspace import Call
-from quorate.kv.replies import ErrorReply, Reply
-from quorate.kv.reply_size import reply_bytes
-from quorate.kv.values import String
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Command
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.protocol.reply_size import reply_bytes
 
 MAX_REPLY_BYTES = 32 * 1024 * 1024
 """Of all values in the reply to a transaction. A command that would exceed it fails."""

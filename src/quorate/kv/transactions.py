@@ -9,16 +9,17 @@ with a script that is undone. `transaction_budget` has the limits of earlier lev
 from collections.abc import Iterable
 from typing import Final
 
+from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.constant_commands import CONSTANTS
-from quorate.kv.definition import Command
+from quorate.kv.commands.constants import CONSTANTS
+from quorate.kv.data.keyspace import DATABASES, Keyspace
 from quorate.kv.errors import UNDONE, CommandError, NoRoomError, TooMuchWorkError
-from quorate.kv.keyspace import DATABASES, Call, Keyspace
-from quorate.kv.replies import OK, ErrorReply, Reply
-from quorate.kv.reply_size import reply_bytes
-from quorate.kv.requests import Watched
-from quorate.kv.users import User
+from quorate.kv.formats.entries import Watched
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Command
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, WORD_STEPS
+from quorate.protocol.replies import OK, ErrorReply, Reply
+from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import in_parts, pause_point
 
 _FAILURE_STEPS: Final = 20

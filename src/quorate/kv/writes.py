@@ -5,10 +5,11 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv import level1
+from quorate.kv.acl.user_changes import UserChange
+from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.definition import Command
-from quorate.kv.requests import (
+from quorate.kv.formats import level1
+from quorate.kv.formats.entries import (
     LongRequest,
     LongTransaction,
     Request,
@@ -16,9 +17,8 @@ from quorate.kv.requests import (
     Transaction,
     encode_request,
 )
-from quorate.kv.user_changes import UserChange
-from quorate.kv.users import ANONYMOUS, DEFAULT_ID
-from quorate.kv.word_decoding import decode_words
+from quorate.kv.formats.word_decoding import decode_words
+from quorate.kv.table.definition import Command
 from quorate.slices import in_parts
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany

@@ -6,12 +6,12 @@ the cluster: every other one needs a session, and the leader opens its own befor
 
 from collections.abc import Callable
 
+from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
 from quorate.kv.query import Figures
-from quorate.kv.requests import ProposeMaxMemory, encode_request
 from quorate.kv.work import WORK_LEVEL
-from quorate.node.connection import Slot
+from quorate.node.cluster.levels import has_writes
+from quorate.node.connections.connection import Slot
 from quorate.node.gateway import Gateway
-from quorate.node.levels import has_writes
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId

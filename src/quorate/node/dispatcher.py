@@ -5,34 +5,34 @@ It joins an open transaction, is answered by this node alone, or goes to `Pendin
 
 from functools import partial
 
-from quorate.kv.definition import Command
+from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
-from quorate.kv.keyspace import databases_at
 from quorate.kv.query import Query
-from quorate.kv.replies import Reply
-from quorate.node.acl_command import change_users
-from quorate.node.audit import audit_lines
-from quorate.node.backups import Backups
-from quorate.node.batches import parse_batch
-from quorate.node.client_memory import ClientMemory
-from quorate.node.commands import COMMANDS, Parser, find_command
-from quorate.node.connection import Connection, Slot
-from quorate.node.connection_state import ConnectionState
-from quorate.node.debug import debug_subcommand, describe_state, parse_sleep_us
-from quorate.node.guard import Guard, needs_cluster
-from quorate.node.holds import Holds
+from quorate.kv.table.definition import Command
+from quorate.node.auth.logins import MAX_LOGIN_BYTES
+from quorate.node.authorizer import Guard, needs_cluster
+from quorate.node.commands.acl import change_users
+from quorate.node.commands.backup import Backups
+from quorate.node.commands.connection import LocalCommands
+from quorate.node.commands.debug import debug_subcommand, describe_state, parse_sleep_us
+from quorate.node.commands.in_transaction import LocalCalls
+from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.long_requests import LongRequest
+from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.request_sizes import MANY_WORDS, pending_bytes
+from quorate.node.connections.requests import Request, Write
+from quorate.node.connections.state import ConnectionState
+from quorate.node.connections.transactions import QUEUED, WATCHED_BYTES, Queue
+from quorate.node.connections.waits import Holds
 from quorate.node.limits import NodeLimits
-from quorate.node.local_calls import LocalCalls
-from quorate.node.local_commands import LocalCommands
-from quorate.node.logins import MAX_LOGIN_BYTES
-from quorate.node.long_requests import LongRequest
-from quorate.node.pending_requests import PendingRequests
+from quorate.node.monitoring.audit import audit_lines
+from quorate.node.monitoring.retry_notice import RetryNotice
+from quorate.node.parsing.batches import parse_batch
+from quorate.node.parsing.parser import COMMANDS, Parser, find_command
 from quorate.node.ready import GatewayReady
-from quorate.node.request_sizes import MANY_WORDS, pending_bytes
-from quorate.node.requests import Request, Write
-from quorate.node.retry_notice import RetryNotice
+from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving.shedding import LOADING, Shedding
-from quorate.node.transactions import QUEUED, WATCHED_BYTES, Queue
+from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
 

@@ -8,27 +8,27 @@ from collections import OrderedDict, deque
 from itertools import count
 
 from quorate.kv.query import Query
-from quorate.kv.replies import ErrorReply, Reply
 from quorate.kv.work import WORK_LEVEL
-from quorate.node.admin_setter import AdminSetter
+from quorate.node.auth.admin_setter import AdminSetter
+from quorate.node.auth.login_watch import LoginWatch
+from quorate.node.authorizer import Guard
 from quorate.node.backup_jobs import BackupResult
-from quorate.node.backups import Backups
-from quorate.node.client_memory import ClientMemory
-from quorate.node.commands import Parser
-from quorate.node.connection import Connection, Slot
+from quorate.node.commands.backup import Backups
+from quorate.node.commands.connection import LocalCommands
+from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.requests import Request
+from quorate.node.connections.waits import Holds
 from quorate.node.dispatcher import Dispatcher
-from quorate.node.guard import Guard
-from quorate.node.holds import Holds
 from quorate.node.limits import NodeLimits
-from quorate.node.local_commands import LocalCommands
-from quorate.node.login_watch import LoginWatch
-from quorate.node.meter import Meter
-from quorate.node.own_session import OwnSession
-from quorate.node.pending_requests import PendingRequests
-from quorate.node.read_queue import ReadQueue
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.script_log import ScriptLog
+from quorate.node.parsing.parser import Parser
 from quorate.node.ready import GatewayReady
-from quorate.node.requests import Request
-from quorate.node.script_log import ScriptLog
+from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.read_queue import ReadQueue
+from quorate.protocol.replies import ErrorReply, Reply
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica

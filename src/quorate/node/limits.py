@@ -8,7 +8,7 @@ from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
 
 class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """docs/limits.md tells what clients see at each limit.
+    """docs/reference/limits.md tells what clients see at each limit.
 
     Attributes:
         request: size of one request on the wire at level 1.

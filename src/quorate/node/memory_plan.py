@@ -1,4 +1,4 @@
-"""How a node divides its memory among data, log and buffers. `docs/sizing.md` has the table.
+"""How a node divides its memory among data, log and buffers (docs/operate/deploy/sizing.md).
 
 Each part gets a share of what the empty process leaves, and no more than its usual limit. The
 shares add up to far less than the whole, because most bytes are there more than once: data while a

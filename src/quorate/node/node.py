@@ -6,35 +6,36 @@ A driver feeds the parts and drains the node:
 - `gateway` gets connections and the bytes of clients;
 - `take_urgent` and `take_ready` return what the driver has to do.
 
-The same code runs on real sockets and disks (`runtime.driver`) and in the simulator.
+The same code runs on real sockets and disks (`server.driver`) and in the simulator.
 """
 
 import random
 
 import msgspec
 
-from quorate.kv.contents import KeyspaceHash
+from quorate.kv.acl.users import Users
+from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
-from quorate.kv.replies import Reply
-from quorate.kv.users import Users
-from quorate.node.comparison.comparer import Comparer
+from quorate.node.auth.known_users import KnownUsers
+from quorate.node.cluster.comparison.comparer import Comparer
+from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.cluster.members import Members
+from quorate.node.commands.connection import LocalCommands
+from quorate.node.commands.server import ServerCommands
 from quorate.node.default_limit import DefaultLimit
-from quorate.node.founding import Founding
 from quorate.node.gateway import Gateway
-from quorate.node.known_users import KnownUsers
-from quorate.node.levels import ClusterLevel
-from quorate.node.local_commands import LocalCommands
-from quorate.node.members import Members
-from quorate.node.meter import Meter
-from quorate.node.overview import Overview
-from quorate.node.own_session import OwnSession
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
 from quorate.node.ready import GatewayReady, NodeReady
-from quorate.node.results import QUARANTINED, REMOVED, encode_not_leader
-from quorate.node.server_commands import ServerCommands
+from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.results import QUARANTINED, REMOVED, encode_not_leader
 from quorate.node.service import TABLE, Service
 from quorate.node.serving.watch import ServingWatch
 from quorate.node.settings import NodeSettings
-from quorate.node.status import NodeInfo, NodeStatus
+from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.replies import Reply
+from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState, Envelope
@@ -44,7 +45,6 @@ from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import ReplicaLimits
 from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
-from quorate.storage.quarantine import Quarantine
 from quorate.wire.announcement import COMPARISON
 from quorate.wire.peer_hello import Hello
 

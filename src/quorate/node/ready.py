@@ -2,12 +2,12 @@
 
 import msgspec
 
-from quorate.kv.users import Users
+from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupJob
-from quorate.node.connection import Slot
-from quorate.node.requests import Question
+from quorate.node.connections.connection import Slot
+from quorate.node.connections.requests import Question
+from quorate.protocol.comparison_status import Quarantine
 from quorate.replica.ready import ReplicaReady
-from quorate.storage.quarantine import Quarantine
 
 
 class GatewayReady(msgspec.Struct):

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.kv.work import TOO_MUCH_WORK
+from quorate.protocol.status import RefusalStatus
 
 RECENT_US = 600_000_000
 """A node's status names a limit until it has not been reached for this long."""
@@ -33,7 +34,7 @@ LIMITS = {
     "work-before-level-7": Limit(
         "too many (?:members|scripts) for one command|script exceeds its budget|too large for KEYS"
         r"|looks at (?:more than )?\d+ bytes|LCS takes strings of|BITFIELD takes up to",
-        "do less at a time, or raise the cluster to level 7; see docs/upgrade.md",
+        "do less at a time, or raise the cluster to level 7; see docs/operate/upgrade.md",
     ),
     "maxmemory": Limit(
         "OOM command not allowed|^-OOM ", "remove keys, or raise it with CONFIG SET maxmemory"
@@ -53,7 +54,7 @@ LIMITS = {
         "pipeline exceeds maximum",
         "send shorter pipelines, free space on the disk, or raise --max-spool-bytes",
     ),
-    "other": Limit("exceeds? maximum", "the error names the limit; see docs/limits.md"),
+    "other": Limit("exceeds? maximum", "the error names the limit; see docs/reference/limits.md"),
 }
 """By the names that metrics, log and status show. The first one that matches counts."""
 
@@ -69,22 +70,6 @@ def limit_of(error: bytes) -> str | None:
     if _ANY.search(error) is None:
         return None
     return next(name for name, pattern in _PATTERNS.items() if pattern.search(error))
-
-
-class RefusalStatus(msgspec.Struct, frozen=True):
-    """A limit at which a node has refused commands lately.
-
-    Attributes:
-        limit: its name in `LIMITS`.
-        count: of the refusals since the last time without any that was as long as `RECENT_US`.
-        command: the name of the last one; empty if it is not known.
-        client: that has sent it; empty from an earlier release.
-    """
-
-    limit: str
-    count: int
-    command: str
-    client: str = ""
 
 
 def advice_on(limit: str) -> str:

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.own_session import EncodeReply
-from quorate.node.results import encode_write_reply
+from quorate.node.requests.own_session import EncodeReply
+from quorate.node.requests.results import encode_write_reply
 from quorate.replica.state_machine import StateMachine
 
 

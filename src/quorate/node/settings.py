@@ -25,7 +25,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         max_memory: the limit on the data that it proposes as the leader; None to derive one from
             the memory of the voters. See `node.default_limit`.
         levels: that this server knows; see `wire.announcement`.
-        admin_password: the first password of the user `default`; see `node.known_users`.
+        admin_password: the first password of the user `default`; see `node.auth.known_users`.
         resets_admin: whether that user gets this password and all permissions again.
     """
 

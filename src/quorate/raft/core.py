@@ -4,7 +4,7 @@ Messages, time and completed writes go in (`receive`, `wake`, `persisted`, `prop
 `compact`). `take_events` and `take_ready` return what has become known and what the driver has to
 do. Times are integer microseconds of any monotonic clock.
 
-docs/raft.md tells where this differs from the paper, and why.
+docs/internals/raft.md tells where this differs from the paper, and why.
 """
 
 from mypy_extensions import mypyc_attr
@@ -13,7 +13,7 @@ from quorate.raft.commitment import advanced_commit_index
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import NO_DATE, Entry, EntryKind, encode_date
-from quorate.raft.leader import Leader
+from quorate.raft.leader.leader import Leader
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,

@@ -14,7 +14,7 @@ from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.delivery import Delivery
 from quorate.raft.entry import Entry
 from quorate.raft.incoming import IncomingSnapshot
-from quorate.raft.leader import Leader
+from quorate.raft.leader.leader import Leader
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
 from quorate.raft.ready import Acknowledged, DurableState, Events, FollowerState

@@ -1,7 +1,8 @@
 """The interface between storage and a disk, which is one flat directory of files.
 
 All implementations pass one conformance suite (`tests/storage/test_disk_conformance.py`). The main
-ones are `quorate.runtime.disk.DirectoryDisk` for production and `MemoryDisk` for the simulator.
+ones are `quorate.runtime.files.disk.DirectoryDisk` for production and `MemoryDisk` for the
+simulator.
 
 What is durable:
 

@@ -17,7 +17,7 @@ is neither is damaged, never torn. A damaged length cannot make a frame seem to 
 
 After the last frame there are zeros up to the end of the file. Only the last frame of the log may
 be unsynced. That one is *torn* if the file ends inside it, or if more of its sectors are zero than
-`blank sectors` says. Everything else is damage. docs/wal.md goes through the cases.
+`blank sectors` says. Everything else is damage. docs/internals/files.md goes through the cases.
 
 This module knows neither segments nor what the contents mean.
 """

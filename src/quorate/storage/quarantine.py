@@ -9,22 +9,11 @@ import contextlib
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
+from quorate.protocol.comparison_status import Quarantine
 from quorate.storage.disk import Disk, read_file
 from quorate.storage.errors import DiskFullError
 
 FILE_NAME = "quarantine.json"
-
-
-class Quarantine(msgspec.Struct, frozen=True):
-    """Why a node does not serve its data.
-
-    Attributes:
-        cause: a clause such as "its data differs from that of nodes 1 and 3 at index 812".
-        since_ms: what the machine's clock showed then, in milliseconds since 1970; 0 if unknown.
-    """
-
-    cause: str
-    since_ms: int = 0
 
 
 def save_quarantine(disk: Disk, quarantine: Quarantine) -> None:

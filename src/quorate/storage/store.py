@@ -10,13 +10,14 @@ import msgspec
 
 from quorate.codec.errors import DecodeError
 from quorate.codec.origin import Origin
-from quorate.kv.users import Users
+from quorate.kv.acl.users import Users
+from quorate.protocol.comparison_status import Quarantine
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFullError, IdentityError, OutdatedDataError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
-from quorate.storage.quarantine import Quarantine, load_quarantine, save_quarantine
+from quorate.storage.quarantine import load_quarantine, save_quarantine
 from quorate.storage.restart import Restart, open_log
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
 from quorate.storage.snapshots import Snapshots, named_snapshots

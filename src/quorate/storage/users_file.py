@@ -9,7 +9,7 @@ import msgspec
 
 from quorate.codec import crc32c
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
-from quorate.kv.users import Users
+from quorate.kv.acl.users import Users
 from quorate.storage.disk import Disk, read_file, replace_file
 
 FILE_NAME = "users"

@@ -9,5 +9,6 @@
 | `demo` | `quorate demo` | kills real servers under load, then checks every write |
 | `checker` | `quorate check` | decides whether a recorded history is linearizable |
 
-`simulator` and `checker` are libraries that the others use. docs/testing.md tells what each proves.
+`simulator` and `checker` are libraries that the others use. docs/internals/testing.md tells what
+each proves.
 """

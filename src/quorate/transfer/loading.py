@@ -2,8 +2,8 @@
 
 from itertools import chain
 
-from quorate.kv.field_expiry import LATEST_FIELD_DEADLINE_MS
-from quorate.kv.keyspace import DATABASES, LARGEST_VALUE_BYTES
+from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
+from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,

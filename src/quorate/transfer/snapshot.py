@@ -10,16 +10,16 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from quorate.kv import level1
-from quorate.kv.collection import Collection
-from quorate.kv.database import shifted
-from quorate.kv.hash_value import Hash
-from quorate.kv.keyspace import Keyspace
-from quorate.kv.list_value import List
-from quorate.kv.script_store import Library
-from quorate.kv.sections import Section, is_string_part, kind_of
-from quorate.kv.set_value import Set
-from quorate.kv.sorted_value import SortedSet
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.database import shifted
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.list_value import List
+from quorate.kv.data.script_store import Library
+from quorate.kv.data.set_value import Set
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.formats import level1
+from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
 from quorate.replica.records import StateSection
 from quorate.transfer.records import (
     Field,

@@ -7,9 +7,9 @@ Redis sends a command only if it has changed something, and sends the effect of 
 one. Conditions are removed here: they were met, and a cluster has other deadlines during an import.
 """
 
-from quorate.kv.access import WRITE
-from quorate.kv.data_commands import DATA_COMMANDS
-from quorate.kv.keyspace import DATABASES
+from quorate.kv.commands.families import DATA_COMMANDS
+from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.table.access import WRITE
 from quorate.transfer.loading import Words, expire_fields
 
 Key = tuple[int, bytes]

@@ -73,7 +73,7 @@ PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
 
 COMPARISON = "comparison"
-"""Receives `ReplicaReport`, and compares its replica by it (`node.comparison`)."""
+"""Receives `ReplicaReport`, and compares its replica by it (`node.cluster.comparison`)."""
 
 CLOCKS = "clocks"
 """Answers questions about its clock (`wire.clock_message`)."""

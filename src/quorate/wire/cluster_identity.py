@@ -3,8 +3,9 @@
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
-from quorate.codec.origin import Origin, Predecessor
-from quorate.kv.replies import Reply
+from quorate.codec.origin import Origin
+from quorate.protocol.predecessor import Predecessor
+from quorate.protocol.replies import Reply
 
 IDENTITY_COMMAND = b"QUORATE.IDENTITY"
 CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")

@@ -54,7 +54,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         date_ms: what its clock shows, in milliseconds since 1970; 0 from an earlier release.
         memory_bytes: the memory that its process may use; 0 if unknown.
         has_data: whether it has an entry or a snapshot; None from an earlier release.
-        origin: of its cluster. Without data, the sender may still change it (`node.founding`).
+        origin: of its cluster. Without data, the sender may still change it
+            (`node.cluster.founding`).
     """
 
     version: int = PROTOCOL_VERSION

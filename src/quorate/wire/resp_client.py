@@ -12,7 +12,7 @@ from typing import TypeAlias
 import hiredis
 import msgspec
 
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number

@@ -9,8 +9,16 @@ from collections.abc import Mapping, Sequence
 from io import BytesIO
 from typing import Final, Literal, TypeAlias
 
-from quorate.kv.doubles import format_double
-from quorate.kv.replies import DoubleText, ErrorReply, NullArray, Reply, Shape, Shaped, SimpleString
+from quorate.protocol.doubles import format_double
+from quorate.protocol.replies import (
+    DoubleText,
+    ErrorReply,
+    NullArray,
+    Reply,
+    Shape,
+    Shaped,
+    SimpleString,
+)
 from quorate.slices import pause_point
 
 RespVersion: TypeAlias = Literal[2, 3]

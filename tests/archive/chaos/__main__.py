@@ -14,17 +14,17 @@ import tempfile
 from pathlib import Path
 
 import click
-from tests.archive import s3_server
 from tests.archive.chaos.audit import Audit
 from tests.archive.chaos.faults import LOG_OF_FIRST_RELEASE, Faults
 from tests.archive.chaos.observer import Observer
 from tests.archive.chaos.stores import open_place
 from tests.archive.chaos.writers import KINDS, STORY, Writers
+from tests.archive.stores import s3_server
 from tests.integration.compatibility.released import NoHistoryError, released_program
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.machines import Machines
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import Machines
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 MOMENTS_PER_DATE = 4
 
@@ -46,7 +46,9 @@ MOMENTS_PER_DATE = 4
 )
 def main(seconds, seed, store, moments):
     if store == "s3" and s3_server.PROGRAM is None:
-        raise click.ClickException("there is no MinIO in build/minio: see docs/testing.md")
+        raise click.ClickException(
+            "there is no MinIO in build/minio: see docs/internals/testing.md"
+        )
     directory = Path(tempfile.mkdtemp(prefix="quorate-chaos-"))
     print(f"--seconds {seconds} --seed {seed} --store {store}; logs and data are in {directory}")
     try:

@@ -3,16 +3,16 @@
 import shutil
 
 from tests.archive.chaos.writers import STORY
-from tests.integration.eventually import HANG_S
-from tests.integration.machines import Machine, Machines
+from tests.support.eventually import HANG_S
+from tests.support.machines import Machine, Machines
 
 from quorate.archive.archive import find_archive
 from quorate.archive.names import format_date
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.verification import verify_archive
-from quorate.runtime.clerk import Clerk
-from quorate.runtime.local_file import open_local_file
+from quorate.client.clerk.blocking import Clerk
+from quorate.runtime.files.local_file import open_local_file
 from quorate.runtime.stores.location import open_store
 
 MAX_TIME_ERROR_MS = 1000

@@ -6,8 +6,8 @@ import time
 from collections import Counter
 
 from tests.integration.compatibility.rolling import SHORT_LOG
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.machines import QUORATE
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import QUORATE
 
 UPGRADES_AT = (0.15, 0.3)
 LEVEL_AT = 0.45

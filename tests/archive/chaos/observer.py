@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tests.integration.load import Workers
 
-from quorate.runtime.ask import NoAnswerError, ask, ask_statuses
+from quorate.client.connection.ask import NoAnswerError, ask, ask_statuses
 from quorate.runtime.clock import wall_clock_ms
 
 POLL_S = 0.25

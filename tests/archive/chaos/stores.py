@@ -3,7 +3,7 @@
 import contextlib
 
 import pytest
-from tests.archive.s3_server import Minio, set_variables
+from tests.archive.stores.s3_server import Minio, set_variables
 
 
 class Folder:

@@ -6,14 +6,14 @@ import threading
 from collections import Counter
 from typing import NamedTuple
 
-from tests.integration.cluster import Connection
-from tests.integration.eventually import HANG_S
 from tests.integration.load import Ledger, Workers
+from tests.support.cluster import Connection
+from tests.support.eventually import HANG_S
 
-from quorate.clerk.addresses import parse_address
-from quorate.clerk.errors import ClerkError
-from quorate.kv.replies import ErrorReply
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.core.errors import ClerkError
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import wall_clock_ms
 from quorate.wire.resp_client import encode_command
 

@@ -12,14 +12,14 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from tests.cli.running import quorate
-from tests.integration.cluster import Cluster
 from tests.integration.compatibility.released import released_program
-from tests.integration.eventually import eventually
+from tests.support.cluster import Cluster
+from tests.support.eventually import eventually
+from tests.support.running import quorate
 
-from quorate.kv.replies import ErrorReply
-from quorate.runtime.cluster_file import ClusterFile
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.protocol.replies import ErrorReply
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 YEAR_2200_MS = 7_258_118_400_000
 LEVEL_1 = [("SET", "text", "grüß dich"), ("APPEND", b"\0\xff", b"\r\n\xfe")]

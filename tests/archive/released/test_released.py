@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from quorate.archive.moments import Moment
+from quorate.archive.points_in_time import Moment
 from quorate.archive.verification import verify_archive
-from quorate.cli.sources import open_source, replay_source
+from quorate.cli.backups.sources import open_source, replay_source
 
 
 @pytest.fixture(params=["format-1"])

@@ -5,7 +5,7 @@ import threading
 import hiredis
 import pytest
 
-from quorate.clerk.errors import (
+from quorate.client.core.errors import (
     CommandError,
     NotExecutedError,
     OutcomeUnknownError,

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.eventually import HANG_S
+from tests.support.eventually import HANG_S
 
 from quorate.raft.configuration import NodeId
 from quorate.testing.torture.cluster import ClusterUnderTest, ProcessUsage

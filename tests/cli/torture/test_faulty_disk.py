@@ -6,7 +6,7 @@ from concurrent.futures import TimeoutError as FutureTimeoutError
 
 import pytest
 
-from quorate.runtime.disk import DirectoryDisk
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import DiskFailedError, DiskFullError
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, FaultyDisk, FreeSpace

@@ -5,7 +5,7 @@ import re
 import msgspec
 import pytest
 from tests.cli.torture.histories import HistoryBuilder
-from tests.pages import browse, data_of
+from tests.support.pages import browse, data_of
 
 from quorate.raft.configuration import NodeId
 from quorate.testing.checker import Kind

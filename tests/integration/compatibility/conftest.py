@@ -1,12 +1,12 @@
 import pytest
-from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.compatibility.released import (
     LEVEL_6,
     NoHistoryError,
     released_program,
     released_python,
 )
-from tests.integration.machines import Machines
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.machines import Machines
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-"""An operator that runs the commands of `docs/upgrade.md` in a shell, as they are printed.
+"""An operator that runs the commands of `docs/operate/upgrade.md` in a shell, as they are printed.
 
 Each machine has `/usr/local` in its own directory, and the page's addresses become those of the
 test. pip would need a registry, so an installation is a script that runs the release's code.
@@ -9,8 +9,8 @@ import shlex
 import subprocess
 
 from tests.deploy.deployments import DOCS
-from tests.integration.eventually import HANG_S
-from tests.integration.machines import QUORATE
+from tests.support.eventually import HANG_S
+from tests.support.machines import QUORATE
 
 _PREFIX = "/usr/local"
 _SERVERS = "10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001"
@@ -24,7 +24,7 @@ def printed_blocks(heading):
 
 
 def install_first_release(machine, program):
-    """Installs a release as `docs/service.md` does. The node always starts by the link."""
+    """Installs a release as the manual does. The node always starts by the link."""
     link = machine.directory / "usr/local/bin/quorate"
     link.parent.mkdir(parents=True)
     link.symlink_to(_install(machine, f"{_PREFIX}/lib/quorate", program))

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import redis
 from tests.integration.compatibility.released import COMMIT, released_program
-from tests.integration.machines import Machines
+from tests.support.machines import Machines
 
 DATA = Path(__file__).with_name(f"{COMMIT}.tar.gz")
 ANSWERS = Path(__file__).with_name(f"{COMMIT}.json")

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import redis
 from tests.integration.compatibility.released import LEVEL_6, released_program
-from tests.integration.eventually import eventually
-from tests.integration.machines import Machines
+from tests.support.eventually import eventually
+from tests.support.machines import Machines
 
-from quorate.runtime.access import Access
+from quorate.client.connection.access import Access
 
 DATA = Path(__file__).with_name(f"{LEVEL_6}.tar.gz")
 ANSWERS = Path(__file__).with_name(f"{LEVEL_6}.json")

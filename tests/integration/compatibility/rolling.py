@@ -3,11 +3,11 @@
 import subprocess
 import threading
 
-from tests.integration.eventually import HANG_S, eventually
 from tests.integration.load import Ledger
 from tests.integration.steady_load import SteadyLoad
+from tests.support.eventually import HANG_S, eventually
 
-from quorate.runtime.clerk import Clerk
+from quorate.client.clerk.blocking import Clerk
 
 SHORT_LOG = "--max-raft-state=64KiB"
 NO_SNAPSHOT_OF_ITS_OWN = "--max-raft-state=never"

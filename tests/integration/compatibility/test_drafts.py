@@ -4,8 +4,8 @@ import sys
 
 import pytest
 import redis
-from tests.integration.eventually import eventually
-from tests.integration.machines import QUORATE
+from tests.support.eventually import eventually
+from tests.support.machines import QUORATE
 
 from quorate.wire.announcement import LEVELS
 

@@ -2,9 +2,9 @@
 
 import pytest
 import redis
-from tests.integration.eventually import eventually
-from tests.integration.machines import QUORATE
 from tests.integration.test_start_command import founding_options
+from tests.support.eventually import eventually
+from tests.support.machines import QUORATE
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -6,7 +6,7 @@ import tarfile
 
 import pytest
 from tests.integration.compatibility.record_level_6 import ACCESS, ANSWERS, DATA, READS, Client
-from tests.integration.eventually import eventually
+from tests.support.eventually import eventually
 
 from quorate.wire.announcement import LEVELS
 

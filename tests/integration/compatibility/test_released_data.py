@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 import redis
 from tests.integration.compatibility.record import ANSWERS, CLUSTER_ID, DATA, LARGE, call
-from tests.integration.eventually import HANG_S, eventually
+from tests.support.eventually import HANG_S, eventually
 
-from quorate.clerk.addresses import parse_address
+from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection

@@ -5,11 +5,11 @@ import subprocess
 
 import pytest
 import redis
-from tests.integration.cluster import PATIENT_FOLLOWERS
 from tests.integration.compatibility.released import LEVEL_2, NoHistoryError, released_program
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
-from tests.integration.eventually import HANG_S, eventually
-from tests.integration.machines import QUORATE, Machines
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import QUORATE, Machines
 
 from quorate.wire.announcement import LEVELS
 

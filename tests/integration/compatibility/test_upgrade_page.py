@@ -7,7 +7,7 @@ import redis
 from tests.integration.compatibility.page_operator import Operator, install_first_release
 from tests.integration.compatibility.record import Session, call
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
-from tests.integration.machines import Machines
+from tests.support.machines import Machines
 
 from quorate.wire.announcement import LEVELS
 

@@ -21,4 +21,6 @@ def test_names_are_unique_and_plain():
 
 @pytest.mark.parametrize("name", [each.name for each in FINDINGS])
 def test_a_real_node_is_seen_to_report_the_finding_and_its_end(name):
-    assert any(f'"{name}"' in text for text in OBSERVING_TESTS), "see tests/integration/findings.py"
+    assert any(f'"{name}"' in text for text in OBSERVING_TESTS), (
+        "see tests/integration/findings/observer.py"
+    )

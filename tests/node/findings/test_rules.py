@@ -5,11 +5,11 @@ from msgspec.structs import replace
 from tests.node.cluster import SECOND, Cluster
 from tests.node.findings.test_tracker import leader_status, names
 
-from quorate.node.disk_meter import WINDOW_US, DiskMeter
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.tracker import FindingTracker
-from quorate.node.status import DiskStatus
+from quorate.node.monitoring.disk_meter import WINDOW_US, DiskMeter
+from quorate.protocol.status import DiskStatus
 
 MIB = 2**20
 

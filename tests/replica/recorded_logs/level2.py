@@ -6,8 +6,8 @@ level gets a log of its own.
 
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
+from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import Request, Transaction, Watched, encode_request
 from quorate.raft.entry import EntryKind, encode_date
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

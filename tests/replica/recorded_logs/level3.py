@@ -6,8 +6,8 @@ It has what level 3 adds. See `level2` on recording it anew.
 from tests.replica.recorded_logs.level2 import DATE_MS, execute_calls
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, use_sessions
 
+from quorate.kv.formats.entries import Request, Transaction, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import Request, Transaction, encode_request
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

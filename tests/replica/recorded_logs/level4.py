@@ -8,12 +8,12 @@ from tests.replica.recorded_logs.level2 import DATE_MS
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
 from quorate.codec.batch import OpenSession
-from quorate.kv.access import CATEGORIES
+from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, prepare_rules
+from quorate.kv.acl.users import hash_password
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import Request, Transaction, Watched, encode_request
-from quorate.kv.user_changes import DeleteUsers, SetAdmin, SetUser, prepare_rules
-from quorate.kv.users import hash_password
+from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

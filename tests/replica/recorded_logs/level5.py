@@ -12,10 +12,10 @@ from tests.replica.recorded_logs.level2 import DATE_MS
 from tests.replica.recorded_logs.level4 import APP, execute, set_user
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
-from quorate.kv.access import CATEGORIES
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import Request, SetMaxMemory, Transaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import Request, SetMaxMemory, Transaction, Watched, encode_request
+from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

@@ -8,15 +8,15 @@ import random
 
 from tests.fuzz.choices import Choices
 from tests.fuzz.drawn_calls import draw_call, first_calls
-from tests.kv.script_calls import CALLS, LIBRARY, PCALL, SHA
+from tests.kv.lua.script_calls import CALLS, LIBRARY, PCALL, SHA
 from tests.replica.recorded_logs.level2 import DATE_MS
 from tests.replica.recorded_logs.level4 import APP, execute, set_user
 from tests.replica.recorded_logs.level5 import transaction
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
-from quorate.kv.data_commands import DATA_FAMILIES
+from quorate.kv.commands.families import DATA_FAMILIES
+from quorate.kv.formats.entries import SetMaxMemory
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.requests import SetMaxMemory
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level

@@ -1,8 +1,8 @@
 """Records the log of level 1. It runs in the code of the first release; see `level1`."""
 
-from quorate.kv.table import Table
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
+from quorate.kv.table import Table
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 

@@ -9,11 +9,12 @@ from itertools import count
 from pathlib import Path
 
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
-from quorate.runtime.disk import DirectoryDisk
+from quorate.protocol.comparison_status import Quarantine
+from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.quarantine import FILE_NAME as MARK_NAME
-from quorate.storage.quarantine import Quarantine, save_quarantine
+from quorate.storage.quarantine import save_quarantine
 from quorate.storage.users_file import FILE_NAME as USERS_NAME
 from quorate.storage.wal import WriteAheadLog
 

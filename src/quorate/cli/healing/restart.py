@@ -9,8 +9,8 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.cli.healing.old_files import is_unfinished, set_aside
-from quorate.runtime.environment import ServerEnvironment
-from quorate.runtime.server import HealingOrderedError, ServerConfig
+from quorate.server.process.environment import ServerEnvironment
+from quorate.server.serve import HealingOrderedError, ServerConfig
 
 log = logging.getLogger("quorate")
 

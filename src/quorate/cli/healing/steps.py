@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.leader_client import LeaderClient, member_of
-from quorate.cli.member_steps import Watch, add_member, check_new_node, remove_member
-from quorate.kv.replies import ErrorReply
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.leader_client import LeaderClient, member_of
+from quorate.admin.member_steps import Watch, add_member, check_new_node, remove_member
 from quorate.node.serving.state import NOT_REMOVED
-from quorate.node.status import MemberStatus, NodeStatus
+from quorate.protocol.replies import ErrorReply
+from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB
 
 

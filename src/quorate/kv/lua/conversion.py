@@ -4,9 +4,9 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from quorate.kv.doubles import format_double
 from quorate.kv.lua.similar_strings import HASHED_BYTES, SimilarStrings
-from quorate.kv.replies import (
+from quorate.protocol.doubles import format_double
+from quorate.protocol.replies import (
     OK,
     DoubleText,
     ErrorReply,

@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple, Protocol
 
 from quorate.kv.errors import CommandError
-from quorate.kv.replies import Reply
+from quorate.protocol.replies import Reply
 
 MAX_SCRIPT_STEPS: Final = 160_000
 """The budget of a script at level 6."""

@@ -26,7 +26,7 @@ from quorate.kv.lua.conversion import (
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.similar_strings import HASHED_BYTES, MAX_SAMPLED_BYTES, SimilarStrings
-from quorate.kv.replies import OK, ErrorReply, Reply, SimpleString
+from quorate.protocol.replies import OK, ErrorReply, Reply, SimpleString
 from quorate.slices import pause_point
 
 _CORE: Final = ("errors", "values", "arguments", "tables", "guards", "base", "loading")

@@ -7,7 +7,7 @@ from typing import Any
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import Host, Registered, Rules
 from quorate.kv.lua.runtime import Runtime
-from quorate.kv.replies import ErrorReply, Reply
+from quorate.protocol.replies import ErrorReply, Reply
 
 
 class Sandbox:

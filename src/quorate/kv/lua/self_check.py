@@ -14,7 +14,7 @@ import lupa.lua51
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.lua.sandbox import Sandbox
-from quorate.kv.replies import Reply
+from quorate.protocol.replies import Reply
 
 TESTED_LUPA = "2.8"
 

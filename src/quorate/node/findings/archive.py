@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from quorate.node.findings.definition import Family, Occurrence
-from quorate.node.status import NodeStatus
+from quorate.protocol.status import NodeStatus
 
 ARCHIVE = Family()
 

@@ -7,7 +7,7 @@ from quorate.node.findings.disk import DISK
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.replicas import REPLICAS
-from quorate.node.status import FindingStatus, NodeStatus
+from quorate.protocol.status import FindingStatus, NodeStatus
 
 FAMILIES = {
     "Leader and members": CLUSTER,

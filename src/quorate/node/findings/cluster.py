@@ -3,10 +3,20 @@
 import re
 from collections.abc import Iterator
 
-from quorate.node.durations import format_duration
 from quorate.node.findings.definition import Family, Occurrence, Progress
-from quorate.node.own_addresses import change_to_tell, is_hidden_from_peers, unreachable_reason
-from quorate.node.status import LINK_NOT_MADE, FindingStatus, LinkStatus, MemberStatus, NodeStatus
+from quorate.node.findings.durations import format_duration
+from quorate.node.findings.own_addresses import (
+    change_to_tell,
+    is_hidden_from_peers,
+    unreachable_reason,
+)
+from quorate.protocol.status import (
+    LINK_NOT_MADE,
+    FindingStatus,
+    LinkStatus,
+    MemberStatus,
+    NodeStatus,
+)
 from quorate.wire.resp_limits import MIB
 
 CLUSTER = Family()

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import Literal, NamedTuple
 
-from quorate.node.status import FindingStatus, NodeStatus
+from quorate.protocol.status import FindingStatus, NodeStatus
 
 Severity = Literal["notice", "warning", "critical"]
 """`critical`: clients fail or data is at risk. `warning`: act today. `notice`: act some day."""

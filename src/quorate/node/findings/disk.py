@@ -1,14 +1,14 @@
 """Findings about a node's disk and snapshots.
 
 A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`,
-and `runtime.finding_log` logs `disk-hangs` from a thread.
+and `server.process.finding_log` logs `disk-hangs` from a thread.
 """
 
 from collections.abc import Iterator
 
-from quorate.node.durations import format_duration
 from quorate.node.findings.definition import Family, Occurrence
-from quorate.node.status import NodeStatus
+from quorate.node.findings.durations import format_duration
+from quorate.protocol.status import NodeStatus
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
 from quorate.wire.resp_limits import MIB
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
 from quorate.node.findings.definition import Family, Occurrence
-from quorate.node.status import CertificateStatus, FileProblem, NodeStatus
+from quorate.protocol.status import CertificateStatus, FileProblem, NodeStatus
 
 FILES = Family()
 

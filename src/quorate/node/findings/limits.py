@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from quorate.kv.collection import COLLECTIONS_LEVEL
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.node.findings.definition import Family, Occurrence
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
-from quorate.node.status import NodeStatus
+from quorate.protocol.status import NodeStatus
 from quorate.wire.resp_limits import MIB
 
 LIMITS = Family()

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from quorate.node.durations import format_duration
 from quorate.node.findings.definition import Family, Occurrence
-from quorate.node.status import NodeStatus
+from quorate.node.findings.durations import format_duration
+from quorate.protocol.status import NodeStatus
 
 REPLICAS = Family()
 

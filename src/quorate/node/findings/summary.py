@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from quorate.node.status import FindingStatus
+from quorate.protocol.status import FindingStatus
 
 _RANKS = {"critical": 0, "warning": 1, "notice": 2}
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.definition import Progress
-from quorate.node.status import FindingStatus, NodeStatus
+from quorate.protocol.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256
 """A driver that logs none, such as the simulator's, keeps only the latest."""

@@ -10,8 +10,8 @@ too if it still sends commands on data after a while. Connections that only watc
 
 from typing import Final
 
-from quorate.kv.definition import Command
-from quorate.node.connection import Connection
+from quorate.kv.table.definition import Command
+from quorate.node.connections.connection import Connection
 from quorate.node.serving.state import UNCONFIRMED
 from quorate.wire.resp_reply import encode_error
 

@@ -1,8 +1,8 @@
 """Why a node does not serve its data, and the order that ends a quarantine."""
 
 from quorate.kv.errors import CommandError
-from quorate.node.requests import printable
-from quorate.storage.quarantine import Quarantine
+from quorate.node.connections.requests import printable
+from quorate.protocol.comparison_status import Quarantine
 
 UNCONFIRMED = "unconfirmed"
 NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"

@@ -9,8 +9,8 @@ read succeeds.
 from typing import Final
 
 from quorate.kv.query import Query
-from quorate.kv.replies import Reply
 from quorate.node.serving.state import ServingState
+from quorate.protocol.replies import Reply
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 

@@ -14,10 +14,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from quorate.archive.object_store import ArchiveError, StoredObject
-from quorate.runtime.local_file import LocalFile
+from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
-from quorate.runtime.system_errors import explained
 from quorate.storage.disk import Readable
 
 ABANDONED_AFTER_S = 3600

@@ -14,7 +14,7 @@ import urllib3.exceptions
 from botocore import exceptions
 from botocore.parsers import ResponseParserError
 
-from quorate.runtime.system_errors import cause_of
+from quorate.runtime.files.system_errors import cause_of
 
 
 class UnexpectedAnswerError(Exception):

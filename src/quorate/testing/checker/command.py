@@ -8,10 +8,10 @@ from typing import BinaryIO
 
 import click
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import Seconds
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import Seconds
 from quorate.runtime.clock import monotonic_us
-from quorate.runtime.text_files import TextError, text_lines
+from quorate.runtime.files.text_files import TextError, text_lines
 from quorate.testing import checker
 from quorate.testing.checker.explanation import describe, explain, quote
 from quorate.testing.checker.history import Operation

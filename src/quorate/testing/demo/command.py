@@ -8,13 +8,13 @@ from pathlib import Path
 
 import click
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.runtime.ask import NoAnswerError
-from quorate.runtime.background_output import write_output_in_background
-from quorate.runtime.cluster_file import LocalClusterError
-from quorate.runtime.local_cluster import LocalCluster
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.client.connection.ask import NoAnswerError
+from quorate.server.process.background_output import write_output_in_background
 from quorate.testing.demo.display import Display, PlainDisplay
 from quorate.testing.demo.steps import MIN_APPENDS, Demo, DemoFailedError, DemoResult
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 
 @click.command()

@@ -6,7 +6,7 @@ from typing import Protocol, Self
 
 import msgspec
 
-from quorate.node.status import NodeStatus
+from quorate.protocol.status import NodeStatus
 
 _SAMPLE_INTERVAL_S = 1.0
 

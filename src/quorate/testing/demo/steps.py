@@ -6,10 +6,9 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from quorate.node.status import NodeStatus
+from quorate.client.connection.ask import ask, leader_among
+from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.runtime.ask import ask, leader_among
-from quorate.runtime.local_cluster import LocalCluster
 from quorate.testing.demo.display import Display, NodeSample, Sample
 from quorate.testing.demo.workload import (
     CLERKS,
@@ -19,6 +18,7 @@ from quorate.testing.demo.workload import (
     total,
     verify,
 )
+from quorate.tools.local_cluster.cluster import LocalCluster
 
 MIN_APPENDS = 5_000
 """With fewer acknowledged appends the demo fails."""

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from quorate.clerk.errors import NotExecutedError, OutcomeUnknownError
-from quorate.runtime.async_clerk import AsyncClerk
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
 
 CLERKS = 6
 KEYS_PER_CLERK = 8

@@ -1,7 +1,7 @@
 """The tests of MIT's Raft course, run against this project's own code.
 
 MIT 6.824 (now 6.5840) grades a Raft library and a key/value service with two test suites, which
-docs/testing.md describes:
+docs/internals/testing.md describes:
 
 * `raft/` is the suite for Raft (lab 2), `kv/` the one for the key/value service (lab 3). Each has
   its server, its harness and its tests. `suite.py` lists all tests.

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import WholeNumber
-from quorate.cli.progress import progress
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import WholeNumber
+from quorate.cli.common.progress import progress
 from quorate.testing.lab.environment.edition import SECOND_US, Edition
 from quorate.testing.lab.environment.world import Scenario
 from quorate.testing.lab.jobs import Job, Report, run_jobs

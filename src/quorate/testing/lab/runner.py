@@ -9,15 +9,15 @@ from collections.abc import Callable
 
 import msgspec
 
-from quorate.clerk.errors import ClerkError
+from quorate.client.core.errors import ClerkError
 from quorate.testing.checker import Operation
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import SECOND_US, Edition, PartResult
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld, Scenario
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.pace import RealPace, VirtualPace
-from quorate.testing.simulator.scheduler import Scheduler
-from quorate.testing.simulator.tasks import Tasks
+from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.tasks import Tasks
 
 HUNG_AFTER_US = 600 * SECOND_US
 """The course's limit for a whole package of tests; here it is the limit for a single test."""

@@ -2,7 +2,7 @@
 
 import random
 
-from quorate.clerk.settings import ClerkSettings
+from quorate.client.core.settings import ClerkSettings
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings

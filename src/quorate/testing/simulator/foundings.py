@@ -15,14 +15,14 @@ from collections.abc import Callable
 from functools import partial
 
 from quorate.raft.configuration import Member, NodeId
-from quorate.testing.simulator.clock import Clock
+from quorate.testing.simulator.checks.one_history import OneHistory
 from quorate.testing.simulator.draws import draw_network_faults, draw_server_settings
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.network import Link, Network, links_between
-from quorate.testing.simulator.one_history import OneHistory
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.network import Link, Network, links_between
+from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
+from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.scheduler import Scheduler, Trace
-from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.settings import PERFECT
 
 _SIZES = (2, 3, 3, 3, 3, 4, 5, 5)

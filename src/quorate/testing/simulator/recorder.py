@@ -29,8 +29,10 @@ from quorate.raft.messages import (
     RequestVoteAnswer,
     SnapshotNeeded,
 )
+from quorate.testing.simulator.checks.history import Append, History, Read
 from quorate.testing.simulator.errors import HistoryError
-from quorate.testing.simulator.history import Append, History, Read
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.recording import (
     ARRIVED,
     CUT_OFF,
@@ -42,8 +44,6 @@ from quorate.testing.simulator.recording import (
     Recording,
     ServerState,
 )
-from quorate.testing.simulator.scheduler import Scheduler
-from quorate.testing.simulator.server import SimulatedServer
 
 MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
 """See `Recorder`. With these limits, the page on a recording has about 15 MB."""

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from quorate.clerk.settings import ClerkSettings
+from quorate.client.core.settings import ClerkSettings
 from quorate.node.settings import NodeSettings
 
 

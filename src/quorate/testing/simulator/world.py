@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from quorate.clerk.settings import ClerkSettings
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.settings import ClerkSettings
 from quorate.kv.query import read
 from quorate.node.node import Node
-from quorate.ordered.known_cluster import KnownCluster
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.testing.checker.transactions import (
@@ -22,20 +22,12 @@ from quorate.testing.checker.transactions import (
     NotSerializableError,
     check_transactions,
 )
-from quorate.testing.simulator.admin_logins import AdminLogins
-from quorate.testing.simulator.alarms import describe_alarm
-from quorate.testing.simulator.clients import (
-    LARGE_VALUE_PAUSE_US,
-    LARGEST_VALUE_BYTES,
-    ClerkClient,
-    Client,
-    Dial,
-    LargeValuesClient,
-    PlainClient,
-)
-from quorate.testing.simulator.clock import Clock
-from quorate.testing.simulator.collection_scripts import CollectionScripts
-from quorate.testing.simulator.dates import Dates
+from quorate.testing.simulator.checks.alarms import describe_alarm
+from quorate.testing.simulator.checks.dates import Dates
+from quorate.testing.simulator.checks.history import History
+from quorate.testing.simulator.checks.invariants import Invariants
+from quorate.testing.simulator.checks.memory import check_memory
+from quorate.testing.simulator.checks.user_history import GUARDED_KEYS
 from quorate.testing.simulator.draws import (
     CLOCK_RATES,
     RATES_FOR_EXPIRY,
@@ -44,31 +36,42 @@ from quorate.testing.simulator.draws import (
     draw_server_settings,
 )
 from quorate.testing.simulator.errors import HistoryError, LivenessError
-from quorate.testing.simulator.expiring_client import CROWD, ExpiringClient
-from quorate.testing.simulator.fault_kinds import ignore
-from quorate.testing.simulator.faults import Faults
+from quorate.testing.simulator.faults.kinds import ignore
+from quorate.testing.simulator.faults.schedule import Faults
+from quorate.testing.simulator.faults.tolerance import Tolerance
+from quorate.testing.simulator.faults.upgrade import Upgrade
 from quorate.testing.simulator.foundings import simulate_foundings
-from quorate.testing.simulator.history import History
-from quorate.testing.simulator.invariants import Invariants
-from quorate.testing.simulator.lua_clients import MEMORY_IN_KEYS, LuaClients
-from quorate.testing.simulator.memory import check_memory
-from quorate.testing.simulator.network import Network
-from quorate.testing.simulator.operator import Operator
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.slices import DrawnSlices
+from quorate.testing.simulator.machines.snapshot_jobs import AppliedState
+from quorate.testing.simulator.machines.stream import Stream, StreamClient
 from quorate.testing.simulator.recorder import Recorder
-from quorate.testing.simulator.redis_client import RedisClient
 from quorate.testing.simulator.run import Report, RunOptions
-from quorate.testing.simulator.scheduler import Scheduler, Trace
-from quorate.testing.simulator.scripted_client import Script, ScriptedClient
-from quorate.testing.simulator.server import SimulatedServer
 from quorate.testing.simulator.settings import ClientSettings
-from quorate.testing.simulator.slices import DrawnSlices
-from quorate.testing.simulator.snapshot_jobs import AppliedState
-from quorate.testing.simulator.stream import Stream, StreamClient
-from quorate.testing.simulator.tolerance import Tolerance
-from quorate.testing.simulator.transaction_client import TRANSACTED_KEYS, TransactionClient
-from quorate.testing.simulator.upgrade import Upgrade
-from quorate.testing.simulator.user_history import GUARDED_KEYS
-from quorate.testing.simulator.user_scripts import UserScripts
+from quorate.testing.simulator.workloads.admin_logins import AdminLogins
+from quorate.testing.simulator.workloads.clients import (
+    LARGE_VALUE_PAUSE_US,
+    LARGEST_VALUE_BYTES,
+    ClerkClient,
+    Client,
+    Dial,
+    LargeValuesClient,
+    PlainClient,
+)
+from quorate.testing.simulator.workloads.collection_scripts import CollectionScripts
+from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringClient
+from quorate.testing.simulator.workloads.lua_clients import MEMORY_IN_KEYS, LuaClients
+from quorate.testing.simulator.workloads.operator import Operator
+from quorate.testing.simulator.workloads.redis_client import RedisClient
+from quorate.testing.simulator.workloads.scripted_client import Script, ScriptedClient
+from quorate.testing.simulator.workloads.transaction_client import (
+    TRANSACTED_KEYS,
+    TransactionClient,
+)
+from quorate.testing.simulator.workloads.user_scripts import UserScripts
 
 SECOND_US = 1_000_000
 HEALING_US = 30 * SECOND_US

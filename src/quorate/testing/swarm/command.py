@@ -7,10 +7,10 @@ from typing import TypeVar
 
 import click
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import WholeNumber
-from quorate.cli.progress import progress
-from quorate.testing.simulator.faults import KINDS
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import WholeNumber
+from quorate.cli.common.progress import progress
+from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.runner import RunResult, record, shrink, simulate
 from quorate.testing.simulator.world import is_client_name

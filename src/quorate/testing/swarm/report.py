@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 import click
 
 from quorate.compilation import IS_COMPILED
-from quorate.testing.simulator.faults import KINDS
+from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.rare_events import RARE_EVENTS
 from quorate.testing.simulator.run import Report
 from quorate.testing.simulator.runner import RunResult

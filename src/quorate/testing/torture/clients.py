@@ -11,8 +11,9 @@ from typing import Any
 import redis
 import redis.exceptions
 
-from quorate.clerk.addresses import parse_address
-from quorate.clerk.errors import (
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.core.errors import (
     ClerkError,
     CommandError,
     NotExecutedError,
@@ -21,8 +22,7 @@ from quorate.clerk.errors import (
     TooManyCallsError,
     TooManySessionsError,
 )
-from quorate.runtime.async_clerk import AsyncClerk
-from quorate.runtime.clerk import Clerk
+from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.checker import Kind
 from quorate.testing.checker.transactions import check_transactions

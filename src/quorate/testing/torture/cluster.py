@@ -12,12 +12,12 @@ from typing import Self
 
 import msgspec
 
-from quorate.node.status import NodeStatus
+from quorate.client.connection.ask import NoAnswerError, ask, leader_among
+from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.runtime.ask import NoAnswerError, ask, leader_among
-from quorate.runtime.local_cluster import QUORATE, LocalCluster
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, FreeSpace
 from quorate.testing.torture.proxies import Proxies
+from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
 MAX_RAFT_STATE = "256KiB"
 """Small, so that nodes take snapshots often, and need them after a restart."""

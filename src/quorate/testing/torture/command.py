@@ -12,11 +12,11 @@ from pathlib import Path
 import click
 import uvloop
 
-from quorate.cli.errors import CommandFailure, ExitStatus
-from quorate.cli.parameters import Directory, Seconds, WholeNumber
-from quorate.runtime.background_output import write_output_in_background
-from quorate.runtime.cluster_file import LocalClusterError
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
+from quorate.server.process.background_output import write_output_in_background
 from quorate.testing.checker.page import render as render_history
+from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 
 @click.command(context_settings={"show_default": True})

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import msgspec
 
-from quorate.clerk.errors import ClerkError
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.core.errors import ClerkError
 from quorate.raft.configuration import NodeId
-from quorate.runtime.async_clerk import AsyncClerk
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.torture.cluster import ClusterUnderTest, NotRecoveredError
 from quorate.testing.torture.faulty_disk import DiskFaults, FreeSpace

@@ -13,10 +13,10 @@ from typing import Any, Self
 
 import msgspec
 
-from quorate.clerk.addresses import parse_address
+from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
-from quorate.runtime.cluster_file import LocalMember
-from quorate.runtime.local_ports import LOOPBACK
+from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.tools.local_cluster.cluster_file import LocalMember
 
 _CHUNK_BYTES = 64 * 1024
 _MAX_CHUNKS = 64

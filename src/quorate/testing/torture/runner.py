@@ -6,8 +6,8 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Self, TypeVar
 
-from quorate.node.status import NodeStatus
-from quorate.runtime.ask import NoAnswerError, ask
+from quorate.client.connection.ask import NoAnswerError, ask
+from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.checker.transactions import NotSerializableError
 from quorate.testing.torture.clients import ClientPool

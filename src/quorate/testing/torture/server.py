@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from quorate.cli.main import main
-from quorate.runtime.disk import DirectoryDisk
-from quorate.runtime.environment import ServerEnvironment
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.server.process.environment import ServerEnvironment
 from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
 from quorate.testing.torture.proxies import ProxyTable
 

@@ -10,7 +10,7 @@ import redis.exceptions
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from quorate.clerk.addresses import parse_address
+from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.checker.transactions import Executed
 

@@ -8,8 +8,8 @@ computes their results itself.
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from quorate.kv.data_commands import DATA_COMMANDS
-from quorate.kv.keyspace import DATABASES
+from quorate.kv.commands.families import DATA_COMMANDS
+from quorate.kv.data.keyspace import DATABASES
 from quorate.transfer.loading import STRING_PIECE_BYTES, Words, commands_for, expire_fields
 from quorate.transfer.loading import obstacle_of as obstacle_of_record
 from quorate.transfer.rdb import read_dump
@@ -32,7 +32,7 @@ _COMPUTED = frozenset(
     SORT ZINTERSTORE ZMPOP ZRANGESTORE ZREMRANGEBYLEX ZUNIONSTORE
     """.split()
 )
-"""Their values are those of Redis, but for the differences in docs/redis.md."""
+"""Their values are those of Redis, but for the differences in docs/reference/differences.md."""
 _REPLACING = frozenset(
     b"""
     BITOP COPY DEL GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE GETSET SDIFFSTORE SET SINTERSTORE SORT

@@ -1,7 +1,7 @@
 """The libraries of functions that remain after the `FUNCTION` commands of append-only files."""
 
 from quorate.kv.errors import CommandError
-from quorate.kv.shebang import library_name
+from quorate.kv.table.shebang import library_name
 from quorate.transfer.loading import Words
 from quorate.transfer.rdb import read_libraries
 from quorate.transfer.records import LibraryRecord

@@ -1,4 +1,4 @@
-"""Records as JSON Lines. The format is a promise to later releases: docs/export.md defines it."""
+"""Records as JSON Lines, a format that later releases read too (docs/operate/export.md)."""
 
 from quorate.transfer.json_lines.reader import read_records
 from quorate.transfer.json_lines.writer import lines_of

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.kv.doubles import parse_double
+from quorate.protocol.doubles import parse_double
 
 MAX_NUMBER = 2**63 - 1
 _MAX_SHOWN = 40

@@ -1,7 +1,7 @@
 """Reads RDB, the format in which Redis and Valkey save their data, send it, and answer `DUMP`.
 
-It has no specification but their `rdb.h` and `rdb.c`. docs/export.md lists what is understood, and
-says why no library does this.
+It has no specification but their `rdb.h` and `rdb.c`. docs/operate/export.md lists what is
+understood, and says why no library does this.
 """
 
 from quorate.transfer.rdb.reader import (

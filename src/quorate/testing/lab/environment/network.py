@@ -26,8 +26,8 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Protocol
 
 from quorate.testing.lab.environment.costs import Costs
-from quorate.testing.simulator.scheduler import Trace
-from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.testing.simulator.machines.scheduler import Trace
+from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 MILLISECOND_US = 1_000
 LOSS = 0.1

@@ -24,7 +24,7 @@ from quorate.raft.messages import (
 )
 from quorate.raft.ready import Envelope
 from quorate.testing.lab.environment.network import ClientEnd
-from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 _Answer = (
     PreVoteAnswer

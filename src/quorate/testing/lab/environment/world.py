@@ -10,7 +10,7 @@ from quorate.testing.checker import Operation
 from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.edition import SECOND_US, Edition, Lab, PartResult
 from quorate.testing.lab.environment.network import LabNetwork
-from quorate.testing.simulator.tasks import Tasks
+from quorate.testing.simulator.machines.tasks import Tasks
 
 TIME_LIMIT_US = 120 * SECOND_US
 """For one test. It is checked whenever a part of the test ends."""

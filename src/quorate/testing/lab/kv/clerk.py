@@ -14,15 +14,15 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from quorate.clerk.core import ClerkCore
-from quorate.clerk.errors import ClerkError
-from quorate.clerk.link import IDENTITY_QUERY, LEADER_QUERY
-from quorate.clerk.operations import Operation, append, get, put
-from quorate.clerk.requests import Arguments, Ticket
-from quorate.clerk.settings import ClerkSettings
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.link import IDENTITY_QUERY, LEADER_QUERY
+from quorate.client.core.clerk.operations import Operation, append, get, put
+from quorate.client.core.clerk.requests import Arguments, Ticket
+from quorate.client.core.errors import ClerkError
+from quorate.client.core.settings import ClerkSettings
 from quorate.codec.origin import Origin
 from quorate.testing.lab.environment.network import ClientEnd
-from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.testing.simulator.machines.tasks import Future, Tasks
 from quorate.wire.cluster_identity import identity_reply
 from quorate.wire.resp_client import ReplyParser, encode_commands
 from quorate.wire.resp_reply import encode_null, encode_reply

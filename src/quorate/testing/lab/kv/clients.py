@@ -4,11 +4,11 @@ import random
 from collections.abc import Sequence
 from typing import Protocol
 
-from quorate.kv.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply
 from quorate.testing.checker import Kind, Operation
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.kv.clerk import LabClerk
-from quorate.testing.simulator.tasks import Tasks
+from quorate.testing.simulator.machines.tasks import Tasks
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 

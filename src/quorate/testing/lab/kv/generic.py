@@ -9,7 +9,7 @@ from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
 from quorate.testing.lab.kv.clients import KvClient
 from quorate.testing.lab.kv.harness import KvTest
-from quorate.testing.simulator.tasks import Task
+from quorate.testing.simulator.machines.tasks import Task
 
 ROUNDS = 3
 ROUND_MS = 5_000

@@ -15,7 +15,7 @@ import msgspec
 from quorate.codec.batch import decode_batch
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
-from quorate.node.status import NodeInfo
+from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import Forward, PeerMessage
 from quorate.raft.ready import LogWrite
@@ -28,7 +28,7 @@ from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
-from quorate.testing.simulator.tasks import Future, Tasks
+from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 PLAIN_CLIENT_SETTINGS = Settings(
     election_timeout_us=250_000,

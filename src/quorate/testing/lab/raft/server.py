@@ -24,7 +24,7 @@ from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls, node_id
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.simulator.tasks import Channel, Tasks
+from quorate.testing.simulator.machines.tasks import Channel, Tasks
 
 SEGMENT_SIZE = 256
 """Bytes of a segment of the log. Only whole segments are removed, so dead entries in the oldest one

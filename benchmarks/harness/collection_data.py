@@ -1,0 +1,51 @@
+"""Collections for benchmarks, and a state machine that takes commands without a node."""
+
+from collections.abc import Iterable, Iterator
+
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import Request, decode_reply, encode_request
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import read
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.wire.announcement import LEVELS
+
+KINDS = ("list", "hash", "set", "zset")
+MEMBERS_PER_COMMAND = 500
+
+
+def member(number: int) -> bytes:
+    """Returns a member of 16 bytes."""
+    return b"member:%09d" % number
+
+
+def adding(kind: str, key: bytes, numbers: Iterable[int]) -> list[bytes]:
+    """Returns the command that adds some members. The values of a hash have 16 bytes too."""
+    match kind:
+        case "hash":
+            return [b"HSET", key, *(member(number) for number in numbers for _ in range(2))]
+        case "zset":
+            return [b"ZADD", key, *(word for n in numbers for word in (b"%d" % n, member(n)))]
+        case _:
+            return [b"RPUSH" if kind == "list" else b"SADD", key, *map(member, numbers)]
+
+
+def filling(kind: str, key: bytes, members: int) -> Iterator[list[bytes]]:
+    """Yields the commands that make a collection."""
+    for first in range(0, members, MEMBERS_PER_COMMAND):
+        yield adding(kind, key, range(first, min(first + MEMBERS_PER_COMMAND, members)))
+
+
+class LoneMachine:
+    """Executes commands at the latest level. None may fail."""
+
+    def __init__(self) -> None:
+        self.machine = KeyValueMachine()
+        self.machine.enter(index=1, date_ms=1, level=LEVELS.highest)
+
+    def execute(self, words: list[bytes]) -> Reply:
+        if COMMANDS[words[0]].is_write:
+            reply = decode_reply(self.machine.apply(encode_request(Request(0, "", words))))
+        else:
+            reply = self.machine.query(read(*words))
+        assert not isinstance(reply, ErrorReply), (words[:5], reply)
+        return reply

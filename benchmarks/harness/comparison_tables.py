@@ -1,0 +1,71 @@
+"""The results of `benchmarks.comparison` as Markdown."""
+
+from collections.abc import Callable, Iterable, Sequence
+from statistics import median
+
+from benchmarks.harness.systems.load import Sample, percentiles_ms
+from benchmarks.harness.systems.quorate import Quorate
+
+Results = dict[str, dict[str, list[Sample]]]
+"""The samples by load and by system, one for each round. A system may lack a load."""
+
+
+def load_tables(results: Results, systems: Sequence[str]) -> list[str]:
+    def by_system(title: str, cell: Callable[[list[Sample]], str]) -> str:
+        rows = [
+            [load, *(cell(samples[name]) if name in samples else "" for name in systems)]
+            for load, samples in results.items()
+        ]
+        return _table(title, ["load", *systems], rows)
+
+    tables = [by_system("Operations per second, median of the rounds", _rate)]
+    if Quorate.name in systems and len(systems) > 1:
+        tables.append(_ratio_table(results, [name for name in systems if name != Quorate.name]))
+    return [
+        *tables,
+        by_system("Latency in ms, p50 / p99 / p99.9 of the operations of all rounds", _latency),
+        by_system("Processor time for each operation in us, all servers / load generator", _cpu),
+    ]
+
+
+def outage_table(outages_s: dict[str, list[float]]) -> str:
+    rows = [
+        [name, *(f"{pick(times) * 1000:,.0f}" for pick in (median, min, max)), str(len(times))]
+        for name, times in outages_s.items()
+    ]
+    title = "Time from `kill -9` of the leader to the next acknowledged write, in ms"
+    return _table(title, ["system", "median", "shortest", "longest", "kills"], rows)
+
+
+def _ratio_table(results: Results, others: Sequence[str]) -> str:
+    rows = [
+        [load, *(_ratio(samples[Quorate.name], samples.get(name, [])) for name in others)]
+        for load, samples in results.items()
+    ]
+    title = "Quorate's rate divided by the other system's in the same round, median (range)"
+    return _table(title, ["load", *others], rows)
+
+
+def _ratio(ours: list[Sample], theirs: list[Sample]) -> str:
+    if not theirs:
+        return ""
+    ratios = [our.rate / their.rate for our, their in zip(ours, theirs, strict=True)]
+    return f"{median(ratios):.2f} ({min(ratios):.2f} - {max(ratios):.2f})"
+
+
+def _rate(samples: list[Sample]) -> str:
+    return f"{median(sample.rate for sample in samples):,.0f}"
+
+
+def _latency(samples: list[Sample]) -> str:
+    return " / ".join(f"{latency:.1f}" for latency in percentiles_ms(samples))
+
+
+def _cpu(samples: list[Sample]) -> str:
+    servers = median(sample.server_cpu_us for sample in samples)
+    return f"{servers:.1f} / {median(sample.client_cpu_us for sample in samples):.1f}"
+
+
+def _table(title: str, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    head, *body = [f"| {' | '.join(cells)} |" for cells in (columns, *rows)]
+    return "\n".join([f"{title}:", "", head, f"|{'---|' * len(columns)}", *body])

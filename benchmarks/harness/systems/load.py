@@ -1,0 +1,182 @@
+"""Puts the same load on each system, and measures rate, latency and processor time.
+
+The load comes from the generator in `benchmarks/harness/load/`, which is compiled at its first use.
+"""
+
+import bisect
+import functools
+import itertools
+import json
+import os
+import subprocess
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from benchmarks.harness.systems.system import NotInstalledError, Protocol, System, find_program
+
+KEYS = 10_000
+VALUE_BYTES = 64
+WARM_UP_S = 0.05
+"""Keeps the first requests of new connections out of the latencies."""
+_PERCENTILES = (0.5, 0.99, 0.999)
+_SOURCES = Path(__file__).parents[2] / "load"
+_PROGRAM = _SOURCES.parent.parent / "build/load"
+
+
+class LoadError(RuntimeError):
+    """A request has failed, so the load has no result."""
+
+
+class Load(NamedTuple):
+    """What the clients do.
+
+    Attributes:
+        operation: `SET`, `GET` or `FILL`; for RESP also `SET EX` and `INCR`; except for ZooKeeper
+            also `MULTI`, a transaction of four commands. See `fill` for those that need keys.
+            `benchmarks.collection_speed` has those on collections.
+        connections: the number of connections.
+        pipeline: how many requests each connection sends at once.
+        is_spread: whether the connections are spread over all nodes, not only to the leader.
+        keys: the number of different keys.
+        value_bytes: the size of each value.
+        sha: of the script for `EVALSHA`; see `benchmarks.rate_limiter`.
+    """
+
+    operation: str
+    connections: int
+    pipeline: int = 1
+    is_spread: bool = False
+    keys: int = KEYS
+    value_bytes: int = VALUE_BYTES
+    sha: str = ""
+
+
+class Sample(NamedTuple):
+    """The result of a load.
+
+    Attributes:
+        operations: the number of completed operations.
+        seconds: the duration.
+        latencies_us: the number of operations with each latency.
+        server_cpu_s: the processor time of all servers.
+        client_cpu_s: the processor time of the load generator.
+    """
+
+    operations: int
+    seconds: float
+    latencies_us: dict[int, int]
+    server_cpu_s: float
+    client_cpu_s: float
+
+    @property
+    def rate(self) -> float:
+        """Operations per second."""
+        return self.operations / self.seconds
+
+    @property
+    def server_cpu_us(self) -> float:
+        """The processor time of all servers for each operation."""
+        return self.server_cpu_s / self.operations * 1e6
+
+    @property
+    def client_cpu_us(self) -> float:
+        """The processor time of the load generator for each operation."""
+        return self.client_cpu_s / self.operations * 1e6
+
+    @property
+    def percentiles_ms(self) -> tuple[float, ...]:
+        """The 50th, 99th and 99.9th percentile of the latency."""
+        return percentiles_ms([self])
+
+
+def percentiles_ms(samples: Iterable[Sample]) -> tuple[float, ...]:
+    """Returns p50, p99 and p99.9 of the latencies of all operations in the samples."""
+    counts: Counter[int] = Counter()
+    for sample in samples:
+        counts.update(sample.latencies_us)
+    latencies = sorted(counts)
+    ranks = list(itertools.accumulate(counts[latency] for latency in latencies))
+    return tuple(
+        latencies[bisect.bisect_left(ranks, share * ranks[-1])] / 1000 for share in _PERCENTILES
+    )
+
+
+def run_load(
+    system: System, load: Load, *, seconds: float | None = None, operations: int | None = None
+) -> Sample:
+    """Puts a load on a running system, until the seconds or the operations are used up.
+
+    Without a number of operations, `WARM_UP_S` come first and are not counted.
+
+    Raises:
+        LoadError: a request has failed.
+    """
+    servers = system.servers if load.is_spread else system.servers[:1]
+    command = generator_command(system.protocol, servers, load)
+    command.append(f"--warm-up={WARM_UP_S}" if operations is None else f"--operations={operations}")
+    if seconds is not None:
+        command.append(f"--seconds={seconds}")
+    environment = dict(os.environb)
+    if system.ca is not None:
+        command.append(f"--ca={system.ca}")
+    if system.access.password is not None:
+        environment[b"LOAD_PASSWORD"] = system.access.password
+    cpu_before_s = system.cpu_s
+    ended = subprocess.run(command, capture_output=True, check=False, text=True, env=environment)
+    if ended.returncode != 0:
+        raise LoadError(f"{system.name}, {load}: {ended.stderr.strip()}")
+    cpu_s = system.cpu_s - cpu_before_s
+    result = json.loads(ended.stdout)
+    counted = result["operations"]
+    return Sample(
+        operations=counted,
+        seconds=result["ended_s"] - result["began_s"],
+        latencies_us=dict(result["latencies_us"]),
+        server_cpu_s=cpu_s * counted / (counted + result["warm_up_operations"]),
+        client_cpu_s=result["cpu_s"],
+    )
+
+
+def fill(system: System, *, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:
+    """Writes each key once. `GET`, `MULTI` and ZooKeeper's `SET` fail on a missing key."""
+    load = Load("FILL", 50, pipeline=16, keys=keys, value_bytes=value_bytes)
+    run_load(system, load, operations=keys)
+
+
+def generator_command(protocol: Protocol, servers: Sequence[str], load: Load) -> list[str]:
+    """Returns the command for a load, which still needs `--seconds` or `--operations`."""
+    return [
+        str(_compile_generator()),
+        f"--protocol={protocol.value}",
+        *(f"--server={server}" for server in servers),
+        f"--operation={load.operation}",
+        f"--connections={load.connections}",
+        f"--pipeline={load.pipeline}",
+        f"--keys={load.keys}",
+        f"--value-bytes={load.value_bytes}",
+        f"--sha={load.sha}",
+    ]
+
+
+def find_compiler() -> str:
+    """Returns a compiler that can build the generator, or raises `NotInstalledError`."""
+    hint = "the load generator needs a C compiler and OpenSSL: apt-get install gcc libssl-dev"
+    compiler = find_program(["cc"], hint)
+    headers = subprocess.run([compiler, "-E", _SOURCES / "tls.c"], capture_output=True, check=False)
+    if headers.returncode != 0:
+        raise NotInstalledError(hint)
+    return compiler
+
+
+@functools.cache
+def _compile_generator() -> Path:
+    compiler = find_compiler()
+    _PROGRAM.parent.mkdir(exist_ok=True)
+    new = _PROGRAM.with_suffix(f".{os.getpid()}")  # another process may be running the old one
+    sources = sorted(_SOURCES.glob("*.c"))
+    subprocess.run(
+        [compiler, "-O2", "-Wall", "-Wextra", "-o", new, *sources, "-lssl", "-lcrypto"], check=True
+    )
+    return new.replace(_PROGRAM)

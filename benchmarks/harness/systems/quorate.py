@@ -1,0 +1,101 @@
+"""Quorate itself, from this checkout or from another."""
+
+import asyncio
+import contextlib
+import subprocess
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from benchmarks.harness.cluster_watch import Stall, read_stalls
+from benchmarks.harness.systems.system import System
+
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
+from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
+
+
+class Quorate(System):
+    """Nodes as `quorate up` runs them.
+
+    Args:
+        directory: for data and logs; deleted at the end.
+        nodes: the number of nodes.
+        serve_options: additional options of `quorate serve`.
+        program: replaces this checkout's `quorate` command.
+    """
+
+    name = "Quorate"
+    is_secure = False
+
+    def __init__(
+        self,
+        directory: Path,
+        nodes: int = 3,
+        *,
+        serve_options: Sequence[str] = (),
+        program: Sequence[str] = QUORATE,
+    ) -> None:
+        super().__init__(directory)
+        self._nodes = nodes
+        self._serve_options = serve_options
+        self._program = program
+
+    def version(self) -> str:
+        command = [*self._program, "--version"]
+        return subprocess.run(command, capture_output=True, check=True, text=True).stdout.strip()
+
+    def start(self) -> None:
+        self._cluster = LocalCluster.create(
+            self.directory / "cluster",
+            nodes=self._nodes,
+            serve_options=self._serve_options,
+            program=self._program,
+            secure=self.is_secure,
+        )
+        if self.is_secure:
+            self.access, self.ca = self._cluster.access, self._cluster.tls_dir / "ca.crt"
+        self._cluster.start()
+        self.find_leader()
+
+    def find_leader(self) -> None:
+        leader = asyncio.run(self._cluster.wait_until_serving())
+        self._servers = sorted(self._cluster.servers, key=lambda s: s != leader.client_address)
+
+    @property
+    def pids(self) -> list[int]:
+        return [self._cluster.pid(node) for node in self._cluster.running]
+
+    @property
+    def leader_pid(self) -> int:
+        """The process of the leader that `find_leader` has found."""
+        return self._cluster.pid(self._node_at(self._servers[0]))
+
+    @contextlib.contextmanager
+    def killed(self, server: str) -> Iterator[None]:
+        self._cluster.kill(self._node_at(server))
+        yield
+        self._cluster.start_node(self._node_at(server))
+        self._wait_until(lambda: len(asyncio.run(self.statuses())) == self._nodes)
+        self.find_leader()
+
+    def _node_at(self, server: str) -> NodeId:
+        return next(member.id for member in self._cluster.members if member.client == server)
+
+    async def statuses(self) -> list[NodeStatus]:
+        """Returns the statuses of all nodes that answer."""
+        return [status for status in await self._cluster.statuses() if status is not None]
+
+    def stalls(self) -> list[Stall]:
+        """Returns those of all nodes, if their program is `watched_server`."""
+        nodes = (member.id for member in self._cluster.members)
+        return [stall for node in nodes for stall in read_stalls(self._cluster, node)]
+
+    def stop(self) -> None:
+        self._cluster.stop()
+
+
+class SecureQuorate(Quorate):
+    """With TLS for clients and between the nodes, and a password."""
+
+    name = "Quorate with TLS"
+    is_secure = True

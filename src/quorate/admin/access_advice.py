@@ -1,0 +1,19 @@
+"""Which options of a command help when a node refuses a login, a permission or a handshake."""
+
+PASSWORD_VARIABLE = "QUORATE_PASSWORD"  # noqa: S105 - its name
+ACCESS_ADVICE = {
+    "NOAUTH": f"give --password-file, or set {PASSWORD_VARIABLE}",
+    "WRONGPASS": f"check --user, and --password-file or {PASSWORD_VARIABLE}",
+    "NOPERM": "give another --user, or allow it with ACL SETUSER",
+    "accepts only TLS": "give --tls-dir, --ca or --tls",
+    "does not speak TLS": "leave out --tls-dir, --ca, --tls and rediss://",
+    "authority that has signed it": "give --tls-dir or --ca",
+    "asks for a certificate": "give --cert and --key",
+}
+
+
+def with_advice(refusal: object) -> str:
+    """Adds the options that help to the text of a refused login, permission or handshake."""
+    text = str(refusal)
+    advice = next((advice for sign, advice in ACCESS_ADVICE.items() if sign in text), None)
+    return text if advice is None else f"{text.rstrip('.')} ({advice})"

@@ -1,0 +1,132 @@
+"""What the statuses of the nodes say about the round that `quorate compare` waits for."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.protocol.status import NodeStatus
+from quorate.replica.comparison.rounds import RoundState
+
+_SILENT, _BEHIND, _CUT_OFF = "silent", "behind", "cut off"
+_TEXTS = {
+    _SILENT: "it does not answer",
+    _BEHIND: "it has not applied the round's entry yet",
+    _CUT_OFF: "it has no leader",
+    RoundState.COMPUTING: "it is still computing its digest",
+    RoundState.SNAPSHOTTING: "it is taking a snapshot",
+    RoundState.LEFT_OUT: "it was taking a snapshot",
+    RoundState.MISSED: "it was restarted, or got a snapshot from the leader",
+}
+_PROGRESSING = {_BEHIND, RoundState.COMPUTING, RoundState.SNAPSHOTTING, RoundState.LEFT_OUT}
+_SHOWN_DIGITS = 16
+
+
+class RoundResult:
+    """The latest round that has begun after a status of the leader.
+
+    Attributes:
+        has_begun: whether there is such a round, or the leader has proposed one.
+    """
+
+    def __init__(self, leader: NodeStatus) -> None:
+        self.has_begun = False
+        self._after = leader.last_index
+        self._members = leader.members
+        self._index = 0
+        self._statuses: dict[int, NodeStatus] = {}
+
+    def update(self, statuses: Sequence[NodeStatus], leader: NodeStatus | None) -> None:
+        """Takes in the present statuses."""
+        if leader is not None:
+            self._members = leader.members
+        self._statuses = {
+            status.id: status
+            for status in statuses
+            for member in self._members
+            if member.id == status.id and member.data_id in {"", status.data_id}
+        }
+        known = [status.comparison for status in self._statuses.values() if status.comparison]
+        rounds = [each.round_index for each in known if each.round_index > self._after]
+        self._index = max([self._index, *rounds])
+        self.has_begun = any(
+            index > self._after for index in (self._index, *(each.proposed_index for each in known))
+        )
+
+    @property
+    def is_progressing(self) -> bool:
+        """Whether a node is still working towards its digest."""
+        return any(self._state(member.id) in _PROGRESSING for member in self._members)
+
+    @property
+    def is_final(self) -> bool:
+        """Whether all have a digest, and those that a majority contradicts are quarantined."""
+        is_complete = len(self._digests) == len(self._members)
+        return is_complete and self._quarantined.issuperset(self._outvoted)
+
+    def lines(self) -> list[str]:
+        """Returns a line for each member."""
+        return [f"node {member.id}: {self._describe(member.id)}" for member in self._members]
+
+    def conclusion(self) -> str:
+        """Returns the last line if all members are equal.
+
+        Raises:
+            CommandFailure: they are not, or that is not known.
+        """
+        digests = self._digests
+        if wrong := sorted({*self._outvoted, *self._quarantined}):
+            commands = " and ".join(f"`quorate member heal {node}`" for node in wrong)
+            raise CommandFailure(f"replicas differ: find out why, then run {commands}")
+        if len(set(digests.values())) > 1:
+            raise CommandFailure(
+                "replicas differ, and no majority tells which side is right: see `quorate explain`"
+            )
+        if len(digests) < len(self._members):
+            raise CommandFailure(
+                f"only {len(digests)} of {len(self._members)} members have a digest: see `quorate "
+                "explain`, then run the command again, if need be with a longer --timeout",
+                ExitStatus.UNAVAILABLE,
+            )
+        return f"all {len(digests)} members have equal contents at index {self._index}"
+
+    @property
+    def _digests(self) -> dict[int, str]:
+        return {
+            node: status.comparison.digest
+            for node, status in self._statuses.items()
+            if status.comparison is not None and self._state(node) == RoundState.DONE
+        }
+
+    @property
+    def _quarantined(self) -> set[int]:
+        return {node for node, status in self._statuses.items() if status.quarantine}
+
+    @property
+    def _outvoted(self) -> list[int]:
+        digests = self._digests
+        voters = [member.id for member in self._members if member.votes]
+        serving = {digests[node] for node in voters if node in digests.keys() - self._quarantined}
+        for digest, votes in Counter(digests[node] for node in voters if node in digests).items():
+            if 2 * votes > len(voters) and digest in serving:  # as the nodes judge
+                return [node for node in digests if digests[node] != digest]
+        return []
+
+    def _state(self, node: int) -> str:
+        status = self._statuses.get(node)
+        if status is None or status.comparison is None:
+            return _SILENT
+        if self._index and status.comparison.round_index == self._index:
+            return status.comparison.round_state
+        if self._index and status.last_applied >= self._index:
+            return RoundState.MISSED
+        return _CUT_OFF if status.leader is None else _BEHIND
+
+    def _describe(self, node: int) -> str:
+        digest = self._digests.get(node)
+        if digest is None:
+            state = self._state(node)
+            text = f"not compared: {_TEXTS.get(state, state)}"
+        else:
+            text = f"digest {digest[:_SHOWN_DIGITS]}"
+            text += ", differs from the majority" * (node in self._outvoted)
+        return f"{text}, quarantined" if node in self._quarantined else text

@@ -1,0 +1,33 @@
+"""How a command fails: one line on standard error, and an exit status (docs/reference/cli.md)."""
+
+import enum
+
+
+class ExitStatus(enum.IntEnum):
+    """The exit statuses of all commands."""
+
+    FAILED = 1
+    """The environment prevents it, or the answer is no: `get` of a missing key."""
+    USAGE = 2
+    """The command line, an environment variable or the configuration file is wrong."""
+    NOT_EXECUTED = 3
+    """The operation was not executed and never will be."""
+    OUTCOME_UNKNOWN = 4
+    """The write was executed once or not at all."""
+    UNAVAILABLE = 5
+    """No server answered the read in time."""
+    INTERRUPTED = 130
+    """Ctrl-C, with the number that shells use for it."""
+
+
+class CommandFailure(Exception):  # noqa: N818 - it also reports answers that are no errors
+    """Ends the command.
+
+    Args:
+        message: one line that says what is wrong and what to do.
+        status: the exit status.
+    """
+
+    def __init__(self, message: str, status: ExitStatus = ExitStatus.FAILED) -> None:
+        super().__init__(message)
+        self.status = status

@@ -1,0 +1,77 @@
+"""What an operator is told about a command that cannot be applied. It never shows a value."""
+
+import contextlib
+import shlex
+from collections.abc import Iterable
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from quorate.kv.formats.entries import Request, Transaction
+from quorate.kv.transactions import TRANSACTED
+from quorate.kv.writes import FirstWrite, as_request, decode_write
+from quorate.replica.failures import ApplyError, Place
+
+PAGE = "docs/operate/failing-command.md"
+_SHOWN = 5
+_SHOWN_KEY_BYTES = 64
+
+
+def describe_failure(place: Place, command: bytes, cause: str) -> str:
+    """Returns place, name and first keys of a command, and why it fails."""
+    what = ""
+    with contextlib.suppress(MemoryError, msgspec.DecodeError, UnicodeDecodeError):
+        what = f" ({_describe_command(command)})"
+    return f"command {place}{what} fails: {cause}"
+
+
+def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
+    """Returns the last words of a node that has failed in a command."""
+    return (
+        f"{describe_failure(error.place, error.command, error.cause)}. It stands in the log at "
+        f"index {error.place.entry}, position {error.place.position}, so this node may fail again "
+        f"at each start. No data is lost. If it stops a majority, follow {PAGE}: stop all nodes, "
+        f"and run `{recover_command(data_dir, node, [error.place])}`"
+    )
+
+
+def recover_command(data_dir: Path | str, node: int, places: Iterable[Place]) -> str:
+    """Returns the command that checks whether these places can be skipped."""
+    skips = " ".join(f"--skip {place}" for place in places)
+    return f"quorate recover --data-dir {shlex.quote(str(data_dir))} --id {node} {skips}"
+
+
+def _describe_command(command: bytes) -> str:
+    write = decode_write(command)
+    if isinstance(write, FirstWrite):
+        write = as_request(write)
+    if isinstance(write, Request):
+        return f"{_name(write.words)}{_keys([write.words])} in database {write.database}"
+    if isinstance(write, Transaction):
+        calls = [words for _, words in write.calls]
+        names = _listed(dict.fromkeys(map(_name, calls)))
+        return f"a transaction of {names}{_keys(calls)}"
+    return "a change of users or settings"
+
+
+def _name(words: list[bytes]) -> str:
+    return words[0].decode() if words and words[0] in TRANSACTED else "an unknown command"
+
+
+def _keys(calls: list[list[bytes]]) -> str:
+    keys: dict[bytes, None] = {}
+    for words in calls:
+        if words and words[0] in TRANSACTED and len(keys) <= _SHOWN:
+            used = TRANSACTED[words[0]].used_keys(words)
+            keys.update((key, None) for key, _ in used[: _SHOWN + 1])
+    return f" on {_listed(map(_quoted, keys))}" if keys else ""
+
+
+def _quoted(key: bytes) -> str:
+    return repr(key[:_SHOWN_KEY_BYTES])[1:] + ("..." if len(key) > _SHOWN_KEY_BYTES else "")
+
+
+def _listed(texts: Iterable[str]) -> str:
+    first = list(islice(texts, _SHOWN + 1))
+    return ", ".join(first[:_SHOWN]) + (" and more" if len(first) > _SHOWN else "")

@@ -1,0 +1,285 @@
+"""Fetches a backup from the first of several nodes that can give one, and checks it."""
+
+import asyncio
+import contextlib
+import enum
+import re
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import click
+
+from quorate.admin.access_advice import with_advice
+from quorate.admin.backup_client import (
+    BackupProgress,
+    BackupRefusedError,
+    BackupStalledError,
+    backup_pieces,
+    prepare_backup,
+)
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.one_cluster import check_one_cluster, common_cluster
+from quorate.admin.survey import Answer, ask_each, statuses_in
+from quorate.archive.names import format_date
+from quorate.cli.common.formatting import format_bytes, format_share
+from quorate.cli.common.output_file import OutputFile
+from quorate.cli.common.progress_line import ProgressLine
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import (
+    NO_NODE,
+    AccessRefusedError,
+    NoAnswerError,
+    ServerConnection,
+    UncheckedLoginError,
+)
+from quorate.node.commands.backup import TAKING
+from quorate.node.findings.date import date_error_ms, describe_difference
+from quorate.protocol.status import NodeStatus
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.storage.backup import cluster_in_file_name
+from quorate.storage.backup_reader import NoBackupError, check_backup
+from quorate.storage.errors import UnsupportedFormatError
+from quorate.wire.errors import ProtocolError
+
+WINDOW = 64
+"""Pieces that are requested at a time: 4 MiB, or up to 80 MiB/s with a round trip of 50 ms."""
+ANSWER_TIMEOUT_S = 15.0
+"""After this time without a reply, the next node is tried."""
+MAX_BROKEN_DOWNLOADS = 3
+"""From one node; then it is not tried again."""
+_STATUS_TIMEOUT_S = 2.0
+_PAUSE_S = 0.5
+
+
+class SavedBackup(NamedTuple):
+    """A backup that is checked and durable.
+
+    Attributes:
+        path: of its file.
+        cluster_id: of the cluster.
+        last_index: of the last entry that it covers.
+        size: in bytes.
+        server: the client address of the node that has sent it.
+    """
+
+    path: Path
+    cluster_id: str
+    last_index: int
+    size: int
+    server: str
+
+
+class _Trouble(enum.Enum):
+    SILENT = enum.auto()
+    """The node does not answer. It is tried again only while another one is worth waiting for."""
+    NOT_NOW = enum.auto()
+    """It is busy, or has no majority."""
+    BROKEN = enum.auto()
+    """It has begun a backup that did not arrive whole."""
+    REFUSED = enum.auto()
+    """Another attempt would end the same way."""
+
+
+class _AttemptError(Exception):
+    """One node has given no backup; the text names it and says why."""
+
+    def __init__(self, trouble: _Trouble, text: str) -> None:
+        super().__init__(text)
+        self.trouble = trouble
+
+
+def download_backup(
+    servers: Sequence[str],
+    access: Access,
+    path: Path,
+    *,
+    timeout_s: float,
+    may_replace: bool = True,
+) -> SavedBackup:
+    """Saves a checked backup with every write that was acknowledged before this call.
+
+    It shows its progress if standard error is a terminal, and leaves no file if it fails.
+
+    Args:
+        servers: client addresses of nodes. Followers are tried first.
+        access: TLS and the login.
+        path: the file, or an existing folder for it.
+        timeout_s: how long to wait without progress. The whole may take longer.
+        may_replace: whether a file at `path` is replaced.
+
+    Raises:
+        CommandFailure: no node has given a backup, or it cannot be written.
+    """
+    with (
+        contextlib.closing(OutputFile(path, may_replace=may_replace)) as file,
+        contextlib.closing(ProgressLine()) as line,
+    ):
+        line.show("asking the nodes")
+        in_order = asyncio.run(_followers_first(servers, access, timeout_s))
+        check_one_cluster(servers, access)  # also for a user that may not read the status
+        return _first_success(in_order, _Attempts(access, file, line, timeout_s).make, timeout_s)
+
+
+async def _followers_first(servers: Sequence[str], access: Access, timeout_s: float) -> list[str]:
+    """Orders the servers. The user may lack the permission for their status; then they stay."""
+    answers = await ask_each(servers, timeout_s=min(timeout_s, _STATUS_TIMEOUT_S), access=access)
+    common_cluster(statuses_in(answers))
+    _warn_of_wrong_date(answers)
+    ranks = {server: _rank(answer) for server, answer in zip(servers, answers, strict=True)}
+    return sorted(ranks, key=ranks.__getitem__)
+
+
+def _warn_of_wrong_date(answers: Sequence[Answer]) -> None:
+    errors_ms = (date_error_ms(status) for status in answers if isinstance(status, NodeStatus))
+    if ahead_ms := next(filter(None, errors_ms), 0):
+        click.echo(
+            f"quorate: warning: the cluster's date is {describe_difference(ahead_ms)} the clocks "
+            "of its nodes, and so are the deadlines in this copy: run `quorate date`",
+            err=True,
+        )
+
+
+def _rank(answer: Answer) -> int:
+    if not isinstance(answer, NodeStatus):
+        return 3 if isinstance(answer, AccessRefusedError) else 4
+    if answer.leader is None or answer.snapshot_receiving or answer.snapshot_restoring:
+        return 2
+    return 1 if answer.role == "leader" else 0
+
+
+def _first_success(
+    servers: list[str], attempt: Callable[[str], SavedBackup], timeout_s: float
+) -> SavedBackup:
+    """Tries the servers in turn, and again as long as one of them may yet give a backup."""
+    failures: dict[str, _AttemptError] = {}
+    broken: Counter[str] = Counter()
+    waiting_since = monotonic_us()
+    while True:
+        for server in servers:
+            try:
+                return attempt(server)
+            except _AttemptError as error:
+                failures[server] = error
+            if failures[server].trouble is _Trouble.BROKEN:
+                broken[server] += 1
+                waiting_since = monotonic_us()
+        servers = [
+            server
+            for server in servers
+            if failures[server].trouble is not _Trouble.REFUSED
+            and broken[server] < MAX_BROKEN_DOWNLOADS
+        ]
+        if all(failures[server].trouble is _Trouble.SILENT for server in servers):
+            raise _no_backup(failures, "")
+        if monotonic_us() - waiting_since >= timeout_s * 1e6:
+            raise _no_backup(failures, f" within {timeout_s:g} s (--timeout)")
+        time.sleep(_PAUSE_S)
+
+
+def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
+    reasons = "; ".join(map(str, failures.values()))
+    is_refused = any(error.trouble is _Trouble.REFUSED for error in failures.values())
+    status = ExitStatus.FAILED if is_refused else ExitStatus.UNAVAILABLE
+    if all(error.trouble is _Trouble.SILENT for error in failures.values()):
+        reasons += ". Start a node, or correct --servers"
+    return CommandFailure(f"no node has given a backup{when}: {reasons}", status)
+
+
+class _Attempts:
+    """Downloads into one file, each time from its beginning."""
+
+    def __init__(
+        self, access: Access, file: OutputFile, line: ProgressLine, timeout_s: float
+    ) -> None:
+        self._access = access
+        self._file = file
+        self._line = line
+        self._timeout_s = timeout_s
+        self._has_begun = False
+
+    def make(self, server: str) -> SavedBackup:
+        """Saves the backup of one node, or raises `_AttemptError`."""
+        self._file.clear()
+        self._has_begun = False
+        try:
+            with self._classified_errors(server):
+                size = asyncio.run(self._download(server))
+                self._line.show(f"checking {format_bytes(size)}")
+                with self._file.reading() as content:
+                    cluster_id, covered = check_backup(content, "its backup")
+        except _AttemptError as error:
+            self._line.show(str(error))
+            raise
+        date = re.sub(r"[-:]|\.\d+", "", format_date(wall_clock_ms()))
+        name = f"{cluster_in_file_name(cluster_id)}-{date}-index-{covered.index}.tar"
+        path = self._file.publish(name)
+        return SavedBackup(path, cluster_id, covered.index, size, server)
+
+    async def _download(self, server: str) -> int:
+        """Writes the node's backup to the file; returns its size."""
+        answer_timeout_s = min(self._timeout_s, ANSWER_TIMEOUT_S)
+        connection = ServerConnection(server, self._access, timeout_s=answer_timeout_s)
+        with contextlib.closing(connection):
+            await connection.open()
+            backup = await prepare_backup(
+                connection, timeout_s=self._timeout_s, on_progress=partial(self._note, server)
+            )
+            received = 0
+            async for piece in backup_pieces(connection, backup.size, window=WINDOW):
+                self._file.append(piece)
+                received += len(piece)
+                self._line.update(f"{server} sends {format_share(received, backup.size)}")
+        return backup.size
+
+    def _note(self, server: str, progress: BackupProgress) -> None:
+        self._has_begun = True
+        work = "takes a" if progress.stage == TAKING else "checks its"
+        self._line.update(f"{server} {work} snapshot: {format_bytes(progress.done)}")
+
+    @contextlib.contextmanager
+    def _classified_errors(self, server: str) -> Iterator[None]:
+        try:
+            yield
+        except AccessRefusedError as error:
+            raise _AttemptError(_Trouble.REFUSED, _explain_refusal(error)) from error
+        except UncheckedLoginError as error:
+            raise _AttemptError(_Trouble.NOT_NOW, str(error)) from error
+        except NoAnswerError as error:
+            trouble = _Trouble.BROKEN if self._has_begun else _Trouble.SILENT
+            raise _AttemptError(trouble, str(error)) from error
+        except BackupRefusedError as error:
+            raise self._error_of_reply(server, error) from error
+        except BackupStalledError as error:
+            raise _AttemptError(_Trouble.REFUSED, f"{server} answers, but {error}") from error
+        except ProtocolError as error:
+            raise _AttemptError(_Trouble.REFUSED, f"{server} {NO_NODE}") from error
+        except NoBackupError as error:
+            raise _AttemptError(_Trouble.BROKEN, f"{server} has answered, but {error}") from error
+        except UnsupportedFormatError as error:
+            text = f"{server} runs a later release: use the `quorate` command of that release"
+            raise _AttemptError(_Trouble.REFUSED, text) from error
+
+    def _error_of_reply(self, server: str, error: BackupRefusedError) -> _AttemptError:
+        code, text = error.reply.code, error.reply.text
+        if text.startswith("unknown command"):
+            text = "is of a release without QUORATE.BACKUP, or no node: give an upgraded node"
+            return _AttemptError(_Trouble.REFUSED, f"{server} {text}")
+        if code == "UNAVAILABLE":
+            text = "cannot confirm with a majority that its data is current: see `quorate explain`"
+            return _AttemptError(_Trouble.NOT_NOW, f"{server} {text}")
+        trouble = _Trouble.REFUSED
+        if code == "TRYAGAIN":
+            trouble = _Trouble.NOT_NOW
+        elif code == "ERR" and self._has_begun:  # this process has stalled, and the backup ended
+            trouble = _Trouble.BROKEN
+        return _AttemptError(trouble, f"{server} refuses: {text}")
+
+
+def _explain_refusal(error: AccessRefusedError) -> str:
+    if "NOPERM" not in str(error):
+        return with_advice(error)
+    return f"{error} (a backup needs a --user with +quorate.snapshot and +acl|setuser)"

@@ -1,0 +1,231 @@
+"""What commands read the past from: a backup file, an archive, or a stopped node's data."""
+
+import contextlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import click
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.failed_command import PAGE, describe_failure
+from quorate.archive.archive import find_archive
+from quorate.archive.errors import DamageError, NoSuchMomentError, reading
+from quorate.archive.node_data import NodeData
+from quorate.archive.object_store import ArchiveError
+from quorate.archive.points_in_time import LATEST, Moment, replay_moment
+from quorate.archive.reader import ArchiveReader
+from quorate.archive.replay import Replay
+from quorate.cli.common.point_in_time import describe_date, parse_moment
+from quorate.cli.common.progress_line import ProgressLine
+from quorate.codec.origin import Origin
+from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.replica.failures import ApplyError
+from quorate.runtime.background import map_ahead
+from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.runtime.files.local_file import open_local_file
+from quorate.runtime.stores.location import open_store
+from quorate.storage.backup_reader import read_backup
+from quorate.storage.disk import Readable
+from quorate.storage.errors import DirectoryInUseError, StorageError
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.quarantine import warning_of_quarantine
+
+
+class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
+    """An index or a time, in the forms of `moment_text`."""
+
+    name = "time|index"
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> Moment:
+        try:
+            return parse_moment(str(value))
+        except ValueError as error:
+            self.fail(f"{value!r} is no moment: {error}", param, ctx)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSource:
+    """An open file of `quorate backup`; its snapshot was not checked yet."""
+
+    location: str
+    cluster_id: str
+    snapshot: Readable
+    origin: Origin
+
+    @property
+    def snapshot_location(self) -> str:
+        return f"the snapshot in {self.location}"
+
+
+Source = BackupSource | ArchiveReader | NodeData
+
+
+@contextlib.contextmanager
+def open_source(source: str) -> Iterator[Source]:
+    """Opens a backup, an archive or a data directory. Their errors become a `CommandFailure`."""
+    try:
+        if Path(source).is_file():
+            with open_local_file(Path(source)) as file:
+                with reading(source):
+                    contents = read_backup(file, source)
+                yield BackupSource(source, *contents)
+        elif (Path(source) / IDENTITY_NAME).is_file():
+            with _lock(source) as disk:
+                if text := warning_of_quarantine(disk):
+                    click.echo(f"quorate: warning: {text}", err=True)
+                yield NodeData(disk)
+        else:
+            yield _open_archive(source)
+    except ApplyError as error:
+        first = "Try it with more memory first. " if isinstance(error.original, MemoryError) else ""
+        raise CommandFailure(
+            f"{describe_failure(error.place, error.command, error.cause)}. {first}`--at "
+            f"{error.place.entry - 1}` gives the data before its entry; to keep later writes too, "
+            f"follow {PAGE}"
+        ) from error
+    except DamageError as error:
+        advice = ". Copy it again, or take another backup" if Path(source).is_file() else ""
+        raise CommandFailure(f"{error}{advice}") from error
+    except (ArchiveError, StorageError) as error:
+        raise CommandFailure(str(error)) from error
+
+
+def _lock(directory: str) -> DirectoryDisk:
+    try:
+        return DirectoryDisk(directory, is_read_only=True)
+    except DirectoryInUseError as error:
+        raise CommandFailure(
+            f"{directory} is in use by a running node or another command: stop that, or take a "
+            "backup with `quorate backup`"
+        ) from error
+
+
+def _open_archive(source: str) -> ArchiveReader:
+    try:
+        store = open_store(source)
+    except ValueError as error:
+        raise CommandFailure(str(error), ExitStatus.USAGE) from error
+    if "://" not in source and not Path(source).is_dir():
+        if source == "-" or Path(source).exists():
+            text = f"{source} is not a file: save the backup in one, and give its name"
+            raise CommandFailure(text, ExitStatus.USAGE)
+        raise CommandFailure(f"{source} does not exist: give a backup file, or an archive")
+    if "://" in source and source.lower().endswith(".tar"):
+        raise CommandFailure("a backup has to be a local file: download it", ExitStatus.USAGE)
+    return ArchiveReader(find_archive(store), read_all=map_ahead)
+
+
+@contextlib.contextmanager
+def showing_progress(reader: ArchiveReader) -> Iterator[None]:
+    """Shows on a terminal what is being read."""
+    with contextlib.closing(ProgressLine()) as line:
+        reader.on_progress = line.update
+        yield
+
+
+def cluster_id_of(source: Source) -> str:
+    return source.archive.cluster_id if isinstance(source, ArchiveReader) else source.cluster_id
+
+
+def origin_of(source: Source) -> Origin:
+    if isinstance(source, ArchiveReader):
+        return source.archive.origin()
+    return source.identity.origin if isinstance(source, NodeData) else source.origin
+
+
+def archive_location_of(source: Source) -> str:
+    """Returns where the source's cluster has archived; empty if that is not known."""
+    if isinstance(source, ArchiveReader):
+        return source.archive.location
+    return source.archive_location if isinstance(source, NodeData) else ""
+
+
+def replay_source(source: Source, moment: Moment | None) -> Replay:
+    """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
+    try:
+        replay = _replay(source, moment)
+    except NoSuchMomentError as error:
+        if moment is None or moment.date_ms is None:
+            raise
+        understood = describe_date(moment.date_ms)
+        raise NoSuchMomentError(f"{error}. The moment was read as {understood}") from error
+    show_moment(moment, replay.remarks)
+    if replay.date_ms is not None and replay.state.level > 1:
+        warn_of_future_date(replay.date_ms)
+    return replay
+
+
+def show_moment(moment: Moment | None, remarks: tuple[str, ...] = ()) -> None:
+    """Says how a time was understood, and what is doubtful about it."""
+    if moment is not None and moment.date_ms is not None:
+        click.echo(f"quorate: the moment is {describe_date(moment.date_ms)}", err=True)
+    for text in remarks:
+        click.echo(f"quorate: {text}", err=True)
+
+
+def warn_of_future_date(date_ms: int) -> None:
+    """Warns if the date of a state is wrong, or else this machine's clock."""
+    if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
+        click.echo(
+            f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "
+            "machine's clock, and so are the deadlines of its keys. If the clock is right, run "
+            "`quorate date` on the cluster, and on one that is restored from this state",
+            err=True,
+        )
+
+
+def _replay(source: Source, moment: Moment | None) -> Replay:
+    if isinstance(source, BackupSource):
+        replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
+        if moment not in {None, Moment(index=replay.index)}:
+            raise CommandFailure(
+                f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
+                "Any moment can be restored from an archive (`quorate serve --archive`)"
+            )
+        return replay
+    if isinstance(source, NodeData):
+        located, remarks = source.locate(moment or LATEST, clock_ms=wall_clock_ms())
+        replay = source.replay(located)
+        replay.remarks = remarks
+        for text in (*source.damage, *doubts_about_log(source, replay.index)):
+            click.echo(f"quorate: warning: {text}", err=True)
+        return replay
+    with showing_progress(source):
+        replay = replay_moment(source, moment or LATEST, clock_ms=wall_clock_ms())
+    if moment is not None and moment.date_ms is not None and replay.state.level == 1:
+        click.echo(
+            "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "
+            "around an outage, the moment can be wrong by its length",
+            err=True,
+        )
+    for text in source.damage:
+        click.echo(f"quorate: warning: {text}. Other files had the same data", err=True)
+    return replay
+
+
+def doubts_about_log(data: NodeData, index: int) -> list[str]:
+    """Returns a warning if the state at this index may not be one that the cluster has had."""
+    if index <= data.committed_index:
+        return []
+    text = (
+        f"the directory does not say whether the entries after index {data.committed_index} were "
+        "committed: the last ones may hold writes that were never acknowledged, and other nodes "
+        "may have later ones"
+    )
+    return [text]
+
+
+def describe_state(replay: Replay) -> list[str]:
+    keys = replay.keys
+    return [
+        f"data: {keys:,} {'key' if keys == 1 else 'keys'} at level {replay.state.level}",
+        f"digest: {replay.machine.digest().hex()}",
+    ]

@@ -1,0 +1,142 @@
+"""`quorate verify`: says what a backup, an archive or a data directory holds."""
+
+from collections.abc import Iterator
+from itertools import zip_longest
+
+import click
+
+from quorate.admin.errors import CommandFailure
+from quorate.admin.failed_command import PAGE, recover_command
+from quorate.archive.archive import Archive
+from quorate.archive.node_data import NodeData
+from quorate.archive.points_in_time import LATEST, Moment
+from quorate.archive.reader import ArchiveReader
+from quorate.archive.replay import Replay
+from quorate.archive.verification import Findings, verify_archive
+from quorate.cli.backups.failure_search import find_failures, timeout_option
+from quorate.cli.backups.sources import (
+    BackupSource,
+    MomentType,
+    cluster_id_of,
+    describe_state,
+    doubts_about_log,
+    open_source,
+    replay_source,
+    show_moment,
+    showing_progress,
+)
+from quorate.cli.common.formatting import format_bytes
+from quorate.runtime.clock import wall_clock_ms
+
+
+@click.command()
+@click.argument("source", metavar="BACKUP|ARCHIVE|DATA_DIR")
+@click.option(
+    "--since",
+    type=MomentType(),
+    help="Of an archive, read only what this moment and later ones need; written as for "
+    "`quorate restore --at`.",
+)
+@click.option(
+    "--at",
+    "moment",
+    type=MomentType(),
+    help="Read only what this one moment needs; written as for `quorate restore`.",
+)
+@timeout_option
+def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: float) -> None:
+    """Reads a backup, an archive or a data directory through, and says what it holds.
+
+    It executes the whole log of an archive, and compares the state with each snapshot on the way.
+    In the data directory of a stopped node, it names the commands that fail. The exit status is 1
+    if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
+    nodes may go on archiving.
+    """
+    if since is not None and moment is not None:
+        raise click.UsageError("give either --since or --at")
+    problem = ""
+    with open_source(source) as opened:
+        if isinstance(opened, NodeData):
+            located, remarks = opened.locate(moment or LATEST, clock_ms=wall_clock_ms())
+            lines, problem = _verify_directory(opened, located, timeout_s)
+            show_moment(moment, remarks)
+        elif isinstance(opened, BackupSource) or moment is not None:
+            replay = replay_source(opened, moment)
+            kind = "backup" if isinstance(opened, BackupSource) else "archive"
+            if isinstance(opened, ArchiveReader) and opened.damage:
+                problem = "the archive has damaged files; this moment can be restored"
+            lines = [f"{kind} of cluster {cluster_id_of(opened)}: {replay.position}"]
+            lines += describe_state(replay)
+        else:
+            show_moment(since)
+            with showing_progress(opened):
+                findings = verify_archive(opened, since=since)
+            lines, problem = list(_report(opened, findings)), _problem(opened, findings)
+    for line in lines:
+        click.echo(line)
+    if problem:
+        raise CommandFailure(problem)
+    click.echo("nothing is damaged or missing")
+
+
+def _verify_directory(data: NodeData, moment: Moment, timeout_s: float) -> tuple[list[str], str]:
+    """Returns the lines that follow those on failing commands, and what is wrong."""
+
+    def describe(replay: Replay) -> list[str]:
+        doubts = [f"warning: {text}" for text in doubts_about_log(data, replay.index)]
+        return [f"replayed up to {replay.position}", *doubts, *describe_state(replay)]
+
+    snapshot = (
+        f"a snapshot of index {data.snapshot_index}" if data.snapshot_index else "no snapshot"
+    )
+    click.echo(
+        f"data directory of node {data.identity.node} of cluster {data.cluster_id}: {snapshot}, "
+        f"and a log up to index {data.last_index}"
+    )
+    failing, state = find_failures(data, moment, describe, timeout_s=timeout_s)
+    lines = [*(state or ()), *(f"damage: {text}" for text in data.damage)]
+    if not failing:
+        return lines, "a file is damaged; other files hold the same data" if data.damage else ""
+    return lines, (
+        f"the replay has left out {_count(len(failing), 'failing command')}: follow {PAGE}, and "
+        f"run `{recover_command(data.location, data.identity.node, failing)}`"
+    )
+
+
+def _report(reader: ArchiveReader, findings: Findings) -> Iterator[str]:
+    yield f"archive of cluster {reader.archive.cluster_id}: {_contents(reader.archive)}"
+    for span, gap in zip_longest(findings.spans, findings.gaps):
+        yield f"restorable: {span.first} to {span.last}"
+        if gap is not None:
+            yield f"gap: index {gap[0]} to {gap[1]} cannot be restored"
+    for text in reader.damage:
+        yield f"damage: {text}"
+    if findings.end is not None:
+        yield from describe_state(findings.end)
+
+
+def _contents(archive: Archive) -> str:
+    snapshots = archive.snapshots()
+    pieces = size = 0
+    for piece in archive.pieces():
+        pieces, size = pieces + 1, size + piece.size
+    return (
+        f"{_count(len(snapshots), 'snapshot')} ({format_bytes(sum(s.size for s in snapshots))}), "
+        f"{_count(pieces, 'piece')} of the log ({format_bytes(size)})"
+    )
+
+
+def _problem(reader: ArchiveReader, findings: Findings) -> str:
+    if not findings.spans:
+        return (
+            "no moment can be restored, because the archive has no intact snapshot to begin with. "
+            "If the nodes have just begun with it, try again later; `quorate status` shows how far "
+            "they are"
+        )
+    counts = {"gap": len(findings.gaps), "damaged file": len(reader.damage)}
+    found = " and ".join(_count(number, noun) for noun, number in counts.items() if number)
+    return found and f"the archive has {found}; the moments named as restorable can be restored"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

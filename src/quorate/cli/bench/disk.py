@@ -1,0 +1,110 @@
+"""`quorate bench --disk`: how quickly a node could write its log to a directory."""
+
+import shutil
+from pathlib import Path
+
+import click
+import msgspec
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.bench.results import LATENCY_HEADINGS, format_latencies
+from quorate.cli.common.formatting import format_bytes
+from quorate.raft.settings import Settings
+from quorate.runtime.files.system_errors import explained
+from quorate.server.disk.log_writer import SLOW_SYNC_S
+from quorate.storage.errors import DiskFullError, StorageError
+from quorate.storage.segments import DEFAULT_SEGMENT_SIZE
+from quorate.tools.bench.disk import SyncSpeed, blank_segment, measure_syncs
+
+MIN_FREE_BYTES = 4 * DEFAULT_SEGMENT_SIZE
+"""A node on the same disk must still find room for its next segments."""
+
+_WRITE_BYTES = (256, 16 * 1024, 1024 * 1024)
+"""One small command, a batch of many, and the largest batch."""
+_IMPLAUSIBLE_SYNC_MS = 0.02
+
+
+class DiskReport(msgspec.Struct, frozen=True):
+    """What `--json` prints."""
+
+    directory: str
+    syncs: list[SyncSpeed]
+    notes: list[str]
+
+
+def bench_disk(directory: Path, *, seconds: float, as_json: bool) -> None:
+    """Measures for this time with each size of a write, and prints the result."""
+    speeds = _measure(directory, seconds)
+    notes = meaning_of(speeds[0], speeds[-1])
+    if as_json:
+        report = DiskReport(str(directory), speeds, notes)
+        click.echo(msgspec.json.format(msgspec.json.encode(report)))
+        return
+    click.echo(f"{'latency in ms':>66}")
+    click.echo(f"{'write and sync':14}{'per second':>12}{'MB/s':>8}{LATENCY_HEADINGS}")
+    for speed in speeds:
+        click.echo(
+            f"{format_bytes(speed.write_bytes):14}{speed.syncs_per_second:12,.0f}"
+            f"{speed.bytes_per_second / 1e6:8.1f}{format_latencies(speed.latency_ms)}"
+        )
+    click.echo(f"\nFor a node with its data in {directory}:")
+    for note in notes:
+        click.echo(click.wrap_text(note, initial_indent="- ", subsequent_indent="  "))
+
+
+def _measure(directory: Path, seconds: float) -> list[SyncSpeed]:
+    try:
+        if (free := shutil.disk_usage(directory).free) < MIN_FREE_BYTES:
+            raise CommandFailure(
+                f"{directory} has only {format_bytes(free)} free, and the measurement needs "
+                f"{format_bytes(MIN_FREE_BYTES)}: free some space, or choose another directory"
+            )
+        with blank_segment(directory) as file:
+            return [measure_syncs(file, write_bytes=n, seconds=seconds) for n in _WRITE_BYTES]
+    except FileNotFoundError as error:
+        raise CommandFailure(
+            f"cannot make a file in {directory}: give an existing directory on the disk for the "
+            "node's data",
+            ExitStatus.USAGE,
+        ) from error
+    except OSError as error:
+        raise CommandFailure(f"cannot write to {directory}: {explained(error)}") from error
+    except DiskFullError as error:
+        raise CommandFailure(f"no space is left in {directory}: free some") from error
+    except StorageError as error:
+        raise CommandFailure(str(error)) from error
+
+
+def meaning_of(small: SyncSpeed, large: SyncSpeed) -> list[str]:
+    """Says what the speeds of the smallest and the largest writes mean for a node."""
+    latency_ms = small.latency_ms
+    if latency_ms.p50 < _IMPLAUSIBLE_SYNC_MS:
+        return [
+            (
+                "Syncs are too quick to have reached a disk. If this directory is in memory "
+                "(tmpfs), or its disk ignores syncs, a power failure loses acknowledged writes."
+            )
+        ]
+    notes = [
+        (
+            f"Each write waits for a sync of {latency_ms.p50:.2f} ms, so a client that sends one "
+            f"at a time gets at most {small.syncs_per_second:,.0f} a second. Writes of many "
+            "clients share a sync."
+        ),
+        (
+            f"Keep the node's disk writes below {large.bytes_per_second / 2e6:,.0f} MB/s, half of "
+            "this disk's bandwidth. The manual's page on sizing tells them from your load."
+        ),
+    ]
+    if latency_ms.p99 > 1000 * SLOW_SYNC_S:
+        notes.append(
+            f"This disk is slow: one sync in 100 takes {latency_ms.p99:,.0f} ms or more. Prefer a "
+            f"local SSD that nothing else uses, with less than {1000 * SLOW_SYNC_S:g} ms."
+        )
+    longest_ms = max(latency_ms.max, large.latency_ms.max)
+    if 2 * longest_ms > Settings().election_timeout_us / 1000:
+        notes.append(
+            f"One sync took {longest_ms:,.0f} ms, and such pauses can cause elections. If they are "
+            f"usual here, give all nodes --election-timeout-ms {round(5 * longest_ms, -2):.0f}."
+        )
+    return notes

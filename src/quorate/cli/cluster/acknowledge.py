@@ -1,0 +1,50 @@
+"""`quorate acknowledge`: ends a finding about the past on all nodes."""
+
+import asyncio
+
+import click
+
+from quorate.admin.errors import CommandFailure
+from quorate.admin.survey import survey
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.parameters import answer_timeout_option
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import NoAnswerError, ask
+from quorate.node.findings.archive import ACKNOWLEDGEABLE
+from quorate.protocol.replies import ErrorReply
+
+
+@click.command()
+@click.argument("finding", type=click.Choice(ACKNOWLEDGEABLE))
+@cluster_options
+@answer_timeout_option
+def acknowledge(finding: str, servers: tuple[str, ...], access: Access, timeout: float) -> None:
+    """Ends a finding about the archive that you accept, on all nodes.
+
+    A later loss or gap is reported again. The exit status is 1 if a node was not reached.
+    """
+    asyncio.run(_acknowledge(finding, servers, access, timeout))
+
+
+async def _acknowledge(
+    finding: str, servers: tuple[str, ...], access: Access, timeout_s: float
+) -> None:
+    seen = await survey(servers, timeout_s=timeout_s, access=access)
+    failures = dict(seen.troubles)
+    for status in seen.statuses:
+        server = status.client_address
+        if status.findings is None or server in failures:
+            continue
+        try:
+            reply = await ask(
+                server, b"QUORATE.ACKNOWLEDGE", finding.encode(), timeout_s=timeout_s, access=access
+            )
+        except NoAnswerError as error:
+            failures[server] = str(error)
+            continue
+        if isinstance(reply, ErrorReply):
+            failures[server] = f"{server} refuses: {reply.text}"
+        else:
+            click.echo(f"node {status.id}: {'acknowledged' if reply else f'has no {finding}'}")
+    if failures:
+        raise CommandFailure(f"{'; '.join(failures.values())}. Repeat the command for these nodes")

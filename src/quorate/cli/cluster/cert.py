@@ -1,0 +1,286 @@
+"""`quorate cert`: makes an authority, and certificates for nodes and clients."""
+
+import functools
+import ipaddress
+import re
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import (
+    Directory,
+    NodeNumber,
+    WholeNumber,
+    show_help_without_command,
+)
+from quorate.cli.serve.config_file import use_config_file
+from quorate.cli.serve.options import (
+    ConfigError,
+    check_cluster_id,
+    check_new_cluster,
+    parse_members,
+)
+from quorate.protocol.addresses import Address, clean_address, is_loopback, parse_address
+from quorate.raft.configuration import Member
+from quorate.runtime.tls.certificate_authority import (
+    AUTHORITY_DAYS,
+    CERTIFICATE_DAYS,
+    Authority,
+    AuthorityError,
+    Issued,
+)
+
+_Command = Callable[..., Any]
+
+_NAME = re.compile(r"\w[\w.-]{0,49}", re.ASCII)
+_HOST_NAME = re.compile(rb"(\*\.)?[\w-]+(\.[\w-]+)*\.?")
+
+
+def _in_folder(work: Callable[..., None]) -> _Command:
+    """Adds the option for the folder, and turns errors into failures of the command."""
+
+    @click.option(
+        "--tls-dir",
+        type=Directory(),
+        default="tls",
+        show_default=True,
+        envvar="QUORATE_TLS_DIR",
+        help="The folder of the authority and its certificates.",
+    )
+    @functools.wraps(work)
+    def command(**arguments: object) -> None:
+        try:
+            work(**arguments)
+        except ConfigError as error:
+            raise CommandFailure(str(error), ExitStatus.USAGE) from error
+        except AuthorityError as error:
+            raise CommandFailure(str(error)) from error
+
+    return command
+
+
+def _days_option(default: int) -> Callable[[_Command], _Command]:
+    return click.option(
+        "--days",
+        type=WholeNumber(1, 36_500),
+        default=default,
+        show_default=True,
+        help="How long a certificate is valid.",
+    )
+
+
+_cluster_option: Callable[[_Command], _Command] = click.option(
+    "--cluster",
+    "--initialize",
+    "cluster_id",
+    metavar="CLUSTER_ID",
+    envvar="QUORATE_INITIALIZE",
+    required=True,
+    help="The id of the cluster, as in `quorate serve --initialize`.",
+)
+
+
+@click.group(invoke_without_command=True)
+@click.pass_context
+def cert(ctx: click.Context) -> None:
+    """Makes certificates for TLS.
+
+    For a new cluster, `quorate cert cluster` is all that is needed.
+    """
+    show_help_without_command(ctx)
+
+
+@cert.command()
+@click.option(
+    "--config",
+    type=click.Path(path_type=Path, dir_okay=False),
+    envvar="QUORATE_CONFIG",
+    is_eager=True,
+    callback=use_config_file,
+    help="A configuration file of `quorate serve` with the members.",
+)
+@_cluster_option
+@click.option(
+    "--member",
+    "members",
+    metavar="ID=PEERHOST:PORT,CLIENTHOST:PORT",
+    multiple=True,
+    required=True,
+    envvar=["QUORATE_MEMBERS", "QUORATE_MEMBER"],
+    help="A member, as for `quorate serve`. Repeat it for each member.",
+)
+@click.option(
+    "--host",
+    "hosts",
+    metavar="HOST",
+    multiple=True,
+    help="A further name or address for all nodes, such as a load balancer's. May be repeated.",
+)
+@_days_option(CERTIFICATE_DAYS)
+@_in_folder
+def cluster(
+    *,
+    tls_dir: Path,
+    config: Path | None,
+    cluster_id: str,
+    members: tuple[str, ...],
+    hosts: tuple[str, ...],
+    days: int,
+) -> None:
+    """Makes all that a secure cluster needs.
+
+    That is an authority, a certificate for each node and for a client, and a password for the
+    administrator. An authority, keys and a password that the folder has are kept.
+    """
+    parsed = parse_members(members)
+    check_new_cluster(cluster_id, parsed)
+    names = {m.id: _hosts([m.peer_address, m.client_address, *hosts]) for m in parsed}
+    if not (tls_dir / "ca.crt").exists():
+        Authority.create(tls_dir, days=max(days, AUTHORITY_DAYS))
+    signer = _open(tls_dir)
+    for member in parsed:
+        _report(signer.issue_node(cluster_id, member.id, names[member.id], days=days))
+    _report(signer.issue("client", days=days))
+    _print_steps(tls_dir, signer.ensure_admin_password(), cluster_id, parsed, config)
+
+
+def _print_steps(
+    folder: Path, password: Path, cluster_id: str, members: Sequence[Member], config: Path | None
+) -> None:
+    click.echo(f"\nKeep {folder / 'ca.key'} secret, and off the nodes: it signs certificates.")
+    tls = f"--tls-dir {shlex.quote(str(folder))}"
+    password_file = shlex.quote(str(password))
+    given = [("--member", f"{m.id}={m.peer_address},{m.client_address}") for m in members]
+    for member in members:
+        files = f"ca.crt, node-{member.id}.crt, node-{member.id}.key and {password.name}"
+        host = parse_address(member.peer_address).host
+        own = [("--data-dir", f"data-{member.id}"), *given]
+        lines = [
+            f"  quorate serve --id {member.id} --initialize {shlex.quote(cluster_id)}",
+            *map(shlex.join, own if config is None else [("--config", str(config))]),
+            f"{tls} --admin-password-file {password_file}",
+        ]
+        click.echo(f"\nCopy {files} into {folder} on {host}, and run there:")
+        click.echo(" \\\n    ".join(lines))
+    servers = shlex.quote(",".join(member.client_address for member in members))
+    click.echo("\nA client needs ca.crt and a password:")
+    click.echo(
+        f"  quorate status --servers {servers} \\\n    {tls} --password-file {password_file}"
+    )
+
+
+@cert.command()
+@_days_option(AUTHORITY_DAYS)
+@_in_folder
+def authority(*, tls_dir: Path, days: int) -> None:
+    """Makes an authority, which signs the other certificates."""
+    made = Authority.create(tls_dir, days=days)
+    click.echo(f"made {made.ca} for all nodes and clients; keep {tls_dir / 'ca.key'} secret")
+
+
+@cert.command()
+@click.argument("number", type=NodeNumber(), metavar="ID")
+@click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
+@_cluster_option
+@_days_option(CERTIFICATE_DAYS)
+@_in_folder
+def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str, days: int) -> None:
+    """Makes the certificate of one node.
+
+    Give each name and IP address by which clients and other nodes reach it.
+    """
+    check_cluster_id(cluster_id, "--cluster")
+    _report(_open(tls_dir).issue_node(cluster_id, number, _hosts(hosts), days=days))
+
+
+@cert.command()
+@click.argument("name", default="client")
+@_days_option(CERTIFICATE_DAYS)
+@_in_folder
+def client(*, tls_dir: Path, name: str, days: int) -> None:
+    """Makes NAME.crt for a client, by default client.crt.
+
+    Nodes with --tls-auth-clients ask for it. It proves neither a node nor a user.
+    """
+    if _name(name).lower().startswith("node-"):
+        raise ConfigError(f"names such as {name} are for nodes: choose another one")
+    _report(_open(tls_dir).issue(_name(name), days=days))
+
+
+@cert.command()
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@_days_option(CERTIFICATE_DAYS)
+@_in_folder
+def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
+    """Renews certificates, such as node-1; by default all.
+
+    The keys stay the same, so only the certificates have to be copied.
+    """
+    signer = _open(tls_dir)
+    chosen = [*map(_name, names)] or signer.names()
+    if not chosen:
+        raise CommandFailure(f"{tls_dir} has no certificate to renew")
+    for name in chosen:
+        _report(signer.renew(name, days=days))
+    click.echo("Copy each certificate to its machine. Running nodes read it by themselves.")
+
+
+@cert.command()
+@click.argument("name")
+@_in_folder
+def revoke(*, tls_dir: Path, name: str) -> None:
+    """Revokes a certificate, such as node-1, and deletes it and its key.
+
+    This includes the earlier certificates of that name.
+    """
+    path = _open(tls_dir).revoke(_name(name))
+    click.echo(f"revoked {_name(name)}: copy {path} to all nodes and clients, beside ca.crt")
+
+
+def _open(folder: Path) -> Authority:
+    if not (folder / "ca.key").exists():
+        raise CommandFailure(
+            f"there is no {folder / 'ca.key'}: give the authority's folder as --tls-dir, or make a "
+            "new one with `quorate cert authority`"
+        )
+    return Authority(folder)
+
+
+def _report(issued: Issued) -> None:
+    click.echo(f"made {issued.cert} for {issued.key}, valid until {issued.expires:%Y-%m-%d}")
+
+
+def _name(text: str) -> str:
+    name = text.removesuffix(".crt")
+    if not _NAME.fullmatch(name):
+        raise ConfigError(
+            f"bad name {text!r}: use up to 50 letters, digits, dots and dashes, without a folder"
+        )
+    return name
+
+
+def _hosts(texts: Iterable[str]) -> list[str]:
+    """Returns the names for a certificate. Clients have several for the loopback interface."""
+    hosts = [_host(part.strip()) for text in texts for part in text.split(",")]
+    is_local = any(is_loopback(f"[{host}]:1") for host in hosts)
+    return [*hosts, "localhost", "127.0.0.1", "::1"] if is_local else hosts
+
+
+def _host(text: str) -> str:
+    """Parses a name or an IP address, with or without a port."""
+    try:
+        host = parse_address(clean_address(text)).host
+    except ValueError:
+        host = text.strip("[]")
+    try:
+        if not _HOST_NAME.fullmatch(host.encode("idna")):
+            ipaddress.ip_address(host)
+    except ValueError:
+        raise ConfigError(f"bad host {text!r}: give a name or an IP address") from None
+    if Address(host, 0).is_wildcard:
+        raise ConfigError(f"{host} stands for all addresses: give one that clients connect to")
+    return host

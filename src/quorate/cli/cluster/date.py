@@ -1,0 +1,164 @@
+"""`quorate date`: compares the cluster's date with the clocks of its nodes, and corrects it."""
+
+import asyncio
+
+import click
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.leader_client import LeaderClient
+from quorate.archive.names import format_date
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.parameters import Seconds
+from quorate.client.connection.access import Access
+from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
+from quorate.node.findings.date import TOLERANCE_MS, ahead_of_majority_ms, describe_difference
+from quorate.node.findings.durations import format_duration
+from quorate.protocol.status import NodeStatus
+from quorate.replica.calendar import CORRECTION_LEVEL
+from quorate.runtime.clock import wall_clock_ms
+from quorate.wire.announcement import LEVELS
+
+
+@click.command()
+@click.option(
+    "--correct",
+    is_flag=True,
+    help="Set the date to the clocks of a majority. Keys keep their times to live.",
+)
+@click.option(
+    "--advance",
+    is_flag=True,
+    help="Move the date forward to those clocks, as after an outage. Keys keep their deadlines.",
+)
+@cluster_options
+@click.option(
+    "--timeout",
+    type=Seconds(0.01, 86_400),
+    default=30.0,
+    show_default=True,
+    help="Seconds to wait for the leader and the correction.",
+)
+def date(
+    *, correct: bool, advance: bool, servers: tuple[str, ...], access: Access, timeout: float
+) -> None:
+    """Compares the cluster's date with the clocks of its nodes.
+
+    Keys expire by that date. If it is wrong, the command says what --correct and --advance would
+    do, and its exit status is 1. It does no harm to repeat either.
+    """
+    if correct and advance:
+        raise click.UsageError("give either --correct or --advance")
+    option = "--correct" if correct else "--advance" if advance else None
+    asyncio.run(_run(servers, access, option, timeout_s=timeout))
+
+
+async def _run(
+    servers: tuple[str, ...], access: Access, option: str | None, *, timeout_s: float
+) -> None:
+    leader = LeaderClient(servers, timeout_s=timeout_s, access=access)
+    status = await _status_with_date(leader)
+    if status.date_ms is None:
+        click.echo("the cluster has level 1, which has no date")
+        return
+    _show(status, status.date_ms)
+    by_ms = _change_ms(status)
+    if by_ms is None:
+        raise CommandFailure(
+            "no majority of the voters has clocks that agree within 2 s: set the clocks, start the "
+            "nodes that are down, and run this again"
+        )
+    if abs(by_ms) <= (AGREEMENT_MS if option else TOLERANCE_MS):
+        click.echo("the date agrees with the clocks of a majority; there is nothing to correct")
+        return
+    click.echo(f"the date is {describe_difference(-by_ms)} the clocks of a majority")
+    _warn_of_own_clock(status)
+    effects = _effects(by_ms, status.level)
+    if not effects or (option == "--correct" and option not in effects):
+        raise CommandFailure(_advice_for_old_level(status.level, is_behind=by_ms > 0))
+    if option is None or option not in effects:
+        for each, effect in effects.items():
+            click.echo(f"{each} {effect}")
+        raise CommandFailure(
+            f"nothing was changed: if the clocks are right, use {' or '.join(effects)}"
+        )
+    click.echo(f"{option} {effects[option]}")
+    order: list[str | int] = [option.removeprefix("--").upper(), by_ms]
+    status = await leader.order(
+        order, _is_right, command=b"QUORATE.DATE", check_with="quorate date"
+    )
+    click.echo(f"corrected: the cluster's date is {format_date(status.date_ms or 0)}")
+
+
+def _effects(by_ms: int, level: int) -> dict[str, str]:
+    """Returns the options that can change the date by this much, each with what it does."""
+    distance = f"{format_duration(abs(by_ms))} {'forward' if by_ms > 0 else 'back'}"
+    effects = {}
+    if by_ms > 0:
+        effects["--advance"] = (
+            f"moves only the date {distance}, as after an outage; keys with a deadline in that "
+            "time expire at once"
+        )
+    if level >= CORRECTION_LEVEL:
+        effects["--correct"] = (
+            f"moves the date and all deadlines {distance}; each key keeps the time that it has "
+            "left to live"
+        )
+    return effects
+
+
+async def _status_with_date(leader: LeaderClient) -> NodeStatus:
+    while True:
+        status = await leader.status()
+        if not status.clocks:
+            raise CommandFailure(
+                f"node {status.id} leads, and its release does not tell the date: upgrade the "
+                "nodes first, as `quorate upgrade --check` says"
+            )
+        if status.date_ms is not None or (status.level == 1 and not status.is_replaying):
+            return status
+        await leader.pause("the leader has not applied its log yet", ExitStatus.NOT_EXECUTED)
+
+
+def _show(status: NodeStatus, date_ms: int) -> None:
+    click.echo(f"date of the cluster: {format_date(date_ms)}")
+    clocks = {each.id: format_date(each.clock_ms) for each in status.clocks}
+    for member in status.members:
+        label = f"clock of node {member.id}:"
+        click.echo(f"{label:20} {clocks.get(member.id, 'not known')}")
+
+
+def _change_ms(status: NodeStatus) -> int | None:
+    """Returns by how much a correction would change the date; None if that is not known."""
+    voters = [member.id for member in status.members if member.votes]
+    clocks = [each.clock_ms for each in status.clocks if each.id in voters]
+    agreed_ms = agreed_clock(clocks, majority=len(voters) // 2 + 1)
+    return None if agreed_ms is None or status.date_ms is None else agreed_ms - status.date_ms
+
+
+def _is_right(status: NodeStatus) -> bool:
+    by_ms = _change_ms(status)
+    return by_ms is not None and abs(by_ms) <= AGREEMENT_MS
+
+
+def _warn_of_own_clock(status: NodeStatus) -> None:
+    if abs(ahead_ms := ahead_of_majority_ms(status, wall_clock_ms())) > TOLERANCE_MS:
+        click.echo(
+            f"quorate: warning: this machine's clock is {describe_difference(ahead_ms)} those of "
+            "the nodes: check that theirs are right",
+            err=True,
+        )
+
+
+def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
+    meanwhile = (
+        "Or use --advance, which works at this level"
+        if is_behind
+        else "Until then, let keys expire after a time (EX, EXPIRE), not at a date (EXAT, EXPIREAT)"
+    )
+    is_draft = LEVELS.draft_of(CORRECTION_LEVEL)
+    option = " and --preview-level" if is_draft else ""
+    return (
+        f"the cluster has level {level}, and a correction needs level {CORRECTION_LEVEL}: start "
+        f"the nodes one by one with this release{option}, run `quorate member raise-level`, and "
+        f"then `quorate date --correct`. {meanwhile}"
+    )

@@ -1,0 +1,31 @@
+"""`quorate explain`: says what is wrong with a cluster, and what to do."""
+
+import asyncio
+
+import click
+
+from quorate.admin.errors import CommandFailure
+from quorate.admin.explanation import explanation
+from quorate.admin.survey import survey
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.parameters import answer_timeout_option
+from quorate.client.connection.access import Access
+
+
+@click.command()
+@cluster_options
+@answer_timeout_option
+def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
+    """Says what is wrong with the cluster and what to do.
+
+    It asks the given nodes and all members that they know. The exit status is 1 if the cluster does
+    not serve requests.
+    """
+    seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
+    lines, serves = explanation(seen.statuses, seen.troubles)
+    for line in lines:
+        click.echo(line)
+    if not serves:
+        raise CommandFailure(
+            "the cluster does not serve, as far as this machine can tell: see the advice above"
+        )

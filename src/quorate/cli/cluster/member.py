@@ -1,0 +1,356 @@
+"""`quorate member`: shows and changes the members of a cluster."""
+
+import asyncio
+import contextlib
+import functools
+import sys
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any
+
+import click
+import msgspec
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.leader_client import LeaderClient, member_of
+from quorate.admin.member_steps import add_member, check_new_node, rejoin_member, remove_member
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
+from quorate.cli.common.parameters import NodeNumber, Seconds, show_help_without_command
+from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.healing.steps import heal_member
+from quorate.client.connection.access import Access
+from quorate.protocol.addresses import check_advertised_address, clean_address
+from quorate.protocol.status import MemberStatus, NodeStatus
+
+_RESTART_GRACE_S = 3.0
+"""How long to wait for nodes that were just started."""
+_HEADINGS = ("id", "role", "client", "peer", "lacks", "silent", "data id")
+
+_Command = Callable[..., Any]
+
+
+def _with_options(command: _Command) -> _Command:
+    timeout_option = click.option(
+        "--timeout",
+        type=Seconds(0.01, 86_400),
+        default=60.0,
+        show_default=True,
+        help="Seconds to wait for the command to take effect.",
+    )
+    return cluster_options(timeout_option(command))
+
+
+def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
+    """Makes a command of a function that takes a `LeaderClient` and returns a line to print."""
+
+    @_with_options
+    @functools.wraps(work)
+    def command(
+        *, servers: tuple[str, ...], access: Access, timeout: float, **arguments: object
+    ) -> None:
+        async def run() -> str:
+            return await work(LeaderClient(servers, timeout_s=timeout, access=access), **arguments)
+
+        click.echo(asyncio.run(run()))
+
+    return command
+
+
+_node_argument = click.argument("node", type=NodeNumber(), metavar="ID")
+
+
+def _address_argument(name: str, metavar: str) -> Callable[[_Command], _Command]:
+    return click.argument(name, metavar=metavar, callback=_parse_address)
+
+
+def _parse_address(_ctx: click.Context, _parameter: click.Parameter, text: str) -> str:
+    try:
+        address = clean_address(text)
+        check_advertised_address(address)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+    return address
+
+
+@click.group(invoke_without_command=True)
+@click.pass_context
+def member(ctx: click.Context) -> None:
+    """Shows and changes the members of a cluster."""
+    show_help_without_command(ctx)
+
+
+# --------------------------------------------------------------------- list
+
+
+@member.command("list")
+@_with_options
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
+def list_members(
+    *, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool
+) -> None:
+    """Lists the members of the cluster."""
+
+    async def run() -> NodeStatus:
+        return await LeaderClient(servers, timeout_s=timeout, access=access).status()
+
+    status = asyncio.run(run())
+    if as_json:
+        click.echo(msgspec.json.format(msgspec.json.encode(status.members)))
+        return
+    rows = [_row(status, member) for member in status.members]
+    if sys.stdout.isatty():
+        print_rich_table(_HEADINGS, rows, {}, sys.stdout, None)
+    else:
+        print_plain_table(_HEADINGS, rows, sys.stdout)
+    if not status.configuration_is_committed:
+        click.echo("a change of members is in progress: a majority has not confirmed it yet")
+
+
+def _row(status: NodeStatus, member: MemberStatus) -> Row:
+    lacks = "" if member.match_index is None else str(status.last_index - member.match_index)
+    silent = "" if member.silent_ms is None else f"{member.silent_ms / 1000:.1f} s"
+    return (
+        str(member.id),
+        _role(status, member),
+        member.client_address,
+        member.peer_address,
+        lacks,
+        silent,
+        member.data_id[:8] or "not known yet",
+    )
+
+
+def _role(status: NodeStatus, member: MemberStatus) -> str:
+    if member.id == status.id:
+        return "leader" if member.votes else "leader, leaving"
+    if member.votes:
+        return "voter"
+    return "learner, becoming voter" if member.is_promoting else "learner"
+
+
+# --------------------------------------------------------------------- changes
+
+
+@member.command()
+@_address_argument("server", "CLIENTHOST:PORT")
+@click.option("--learner", is_flag=True, help="Keep it a learner: it gets the log but has no vote.")
+@_leader_command
+async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
+    """Adds a new node to the cluster.
+
+    Start the node with `quorate serve --join`, and give its client address here. It copies the log
+    from the leader, and becomes a voter when it has caught up.
+    """
+    new = await check_new_node(server, leader, _show_waiting)
+    with _shown_progress(new.id) as watch:
+        status = await add_member(leader, new, learner=learner, watch=watch)
+    known = member_of(status, new.id)
+    # A node that was a voter before stays one, even with --learner.
+    return f"node {new.id} is a {'voter' if known is not None and known.votes else 'learner'}"
+
+
+@member.command()
+@_node_argument
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Remove it even if too few of the other nodes can be reached for a majority.",
+)
+@_leader_command
+async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
+    """Removes a member from the cluster.
+
+    Stop the node afterwards. It can only come back with an empty data directory.
+    """
+    meant = member_of(await leader.status(), node)
+    if meant is None:
+        raise CommandFailure(
+            f"there is no member {node}: see `quorate member list`", ExitStatus.NOT_EXECUTED
+        )
+    if not force:
+        await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
+    await remove_member(leader, meant, force=force)
+    return f"node {node} is no longer a member: stop it if it is running"
+
+
+@member.command()
+@_node_argument
+@_leader_command
+async def promote(leader: LeaderClient, *, node: int) -> str:
+    """Makes a learner a voter as soon as it has caught up."""
+
+    def is_done(status: NodeStatus) -> bool:
+        known = member_of(status, node)
+        return known is not None and known.votes and status.configuration_is_committed
+
+    meant = member_of(await leader.status(), node)
+    with _shown_progress(node) as watch:
+        await leader.order(["PROMOTE", node], is_done, watch, member=meant)
+    return f"node {node} is a voter"
+
+
+@member.command()
+@_address_argument("server", "CLIENTHOST:PORT")
+@click.option("--force", is_flag=True, help="Replace the old member even if it is still running.")
+@_leader_command
+async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
+    """Replaces a member that has lost its data.
+
+    Start it with its old number, `quorate serve --join` and an empty data directory, and give its
+    client address here. The old member is removed and the new one is added, which copies all data
+    from the leader.
+    """
+    new = await check_new_node(server, leader, _show_waiting)
+    with _shown_progress(new.id) as watch:
+        return await rejoin_member(leader, new, force=force, watch=watch)
+
+
+@member.command()
+@_node_argument
+@click.option("--force", is_flag=True, help="Heal it although it is not quarantined.")
+@click.option("--learner", is_flag=True, help="An interrupted attempt has removed a learner.")
+@_leader_command
+async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -> str:
+    """Gives a quarantined node the data of the others.
+
+    The member is removed; the node moves its files into a folder of its data directory, begins
+    again without data, and is added. It needs no restart. If this is interrupted, run it again.
+    """
+    with _shown_progress(node) as watch:
+        return await heal_member(
+            leader,
+            node,
+            force=force,
+            learner=learner,
+            tell=functools.partial(click.echo, err=True),
+            watch=watch,
+        )
+
+
+@member.command()
+@click.argument("node", type=NodeNumber(), metavar="[ID]", required=False)
+@_leader_command
+async def transfer(leader: LeaderClient, *, node: int | None) -> str:
+    """Makes another node the leader.
+
+    Without an ID, the current leader chooses the node.
+    """
+    before = (await leader.status()).id
+    await _wait_for_restarts(leader, lambda status: _can_transfer(status, node))
+    if node is not None:
+        await _check_may_lead(leader, node)
+
+    def is_done(status: NodeStatus) -> bool:
+        return status.id == node if node is not None else status.id != before
+
+    words: list[str | int] = ["TRANSFER"] if node is None else ["TRANSFER", node]
+    status = await leader.order(words, is_done)
+    return f"node {status.id} leads term {status.term}"
+
+
+@member.command("raise-level")
+@_leader_command
+async def raise_level(leader: LeaderClient) -> str:
+    """Lets the cluster use what its present release has and earlier ones have not.
+
+    All nodes need this release first. Nodes of earlier releases cannot come back afterwards. A
+    level that is still a draft needs `quorate serve --preview-level` on all nodes.
+    """
+    if _has_latest_level(before := await leader.status()):
+        text = f"the cluster already has the latest level, {before.level}"
+        if before.level < before.draft_level:
+            text += f"; level {before.draft_level} is a draft, for nodes with --preview-level"
+        return text
+    status = await leader.order(["RAISE"], _has_latest_level, command=b"QUORATE.LEVEL")
+    return f"the cluster has level {status.level}"
+
+
+@member.command("set-address")
+@_node_argument
+@_address_argument("client", "CLIENTHOST:PORT")
+@_address_argument("peer", "PEERHOST:PORT")
+@_leader_command
+async def set_address(leader: LeaderClient, *, node: int, client: str, peer: str) -> str:
+    """Tells the cluster the new addresses of a node.
+
+    Start the node at the new addresses first, on the data directory that it had.
+    """
+
+    def is_done(status: NodeStatus) -> bool:
+        known = member_of(status, node)
+        return (
+            known is not None
+            and (known.client_address, known.peer_address) == (client, peer)
+            and status.configuration_is_committed
+        )
+
+    meant = member_of(await leader.status(), node)
+    await leader.order(["ADDRESS", node, peer, client], is_done, member=meant)
+    return f"node {node} is at {client} for clients and at {peer} for the other nodes"
+
+
+# --------------------------------------------------------------------- steps
+
+
+def _has_latest_level(status: NodeStatus) -> bool:
+    return all(status.level >= (member.latest_level or 1) for member in status.members)
+
+
+def _show_waiting(complaint: str) -> None:
+    click.echo(f"waiting: {complaint}", err=True)
+
+
+@contextlib.contextmanager
+def _shown_progress(node: int) -> Iterator[Callable[[NodeStatus], None]]:
+    """Gives a function that shows on a terminal how much of the log a learner has."""
+    line = ProgressLine()
+
+    def show(status: NodeStatus) -> None:
+        known = member_of(status, node)
+        if known is not None and known.match_index is not None:
+            line.show(f"node {node}: has {known.match_index} of {status.last_index} entries")
+
+    with contextlib.closing(line):
+        yield show
+
+
+async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatus], bool]) -> None:
+    """Gives nodes that were just started time to answer the leader.
+
+    If they do not, the leader refuses the order that follows, and says what is wrong.
+    """
+    now = asyncio.get_running_loop().time
+    deadline = now() + _RESTART_GRACE_S
+    while now() < deadline and not is_ready(await leader.status()):
+        await leader.pause(
+            "the other nodes do not answer the leader: run `quorate explain` to find out why"
+        )
+
+
+async def _check_may_lead(leader: LeaderClient, node: int) -> None:
+    """Refuses a quarantined node: each attempt would hold up writes for an election timeout."""
+    known = member_of(await leader.status(), node)
+    if known is None or not known.client_address:
+        return
+    status = await leader.status_of(known.client_address)
+    if status is not None and status.quarantine is not None:
+        raise CommandFailure(
+            f"node {node} is quarantined, so it cannot lead: run `quorate member heal {node}`",
+            ExitStatus.NOT_EXECUTED,
+        )
+
+
+def _can_transfer(status: NodeStatus, node: int | None) -> bool:
+    """Whether the given voter, or any voter if None, is in touch with the leader.
+
+    Also true if there is no such voter: waiting would not help.
+    """
+    others = [member for member in status.members if member.votes and member.id != status.id]
+    candidates = [member for member in others if node in {None, member.id}]
+    return not candidates or any(member.is_in_touch for member in candidates)
+
+
+def _has_majority_without(status: NodeStatus, node: int) -> bool:
+    others = [member for member in status.members if member.votes and member.id != node]
+    in_touch = [member for member in others if member.is_in_touch or member.id == status.id]
+    return len(in_touch) > len(others) // 2

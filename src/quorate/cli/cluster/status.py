@@ -1,0 +1,331 @@
+"""`quorate status`: the state of each node."""
+
+import asyncio
+import sys
+from collections.abc import Sequence
+from typing import IO
+
+import click
+import msgspec
+
+from quorate.admin.certificate_expiry import format_expiry
+from quorate.admin.errors import CommandFailure
+from quorate.admin.one_cluster import common_cluster
+from quorate.admin.survey import ask_each, ask_through, check_admitted, statuses_in
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.formatting import (
+    Row,
+    format_bytes,
+    format_share,
+    print_plain_table,
+    print_rich_table,
+)
+from quorate.cli.common.parameters import answer_timeout_option
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import AccessRefusedError, UncheckedLoginError
+from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.durations import format_duration
+from quorate.node.findings.summary import summarize
+from quorate.protocol.status import (
+    ArchiveStatus,
+    CertificateStatus,
+    FindingStatus,
+    NodeStatus,
+    SnapshotProgress,
+)
+from quorate.wire.announcement import LEVELS
+
+
+class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
+    """One node, as `quorate status --json` lists it.
+
+    If no answer has come from the node, only `client_address` and `reachable` are known; all other
+    fields are None.
+
+    Attributes:
+        id: its number.
+        role: `follower`, `pre-candidate`, `candidate` or `leader`.
+        term: its current term.
+        commit_index: up to which index it knows the log to be committed.
+        last_applied: up to which index it has applied the log.
+        raft_state_bytes: the size of its persisted Raft state.
+        snapshot_index: the last log index that its newest snapshot covers; 0 without one.
+        snapshot_bytes: the size of that snapshot; 0 without one.
+        snapshot_age_ms: the age of that snapshot in cluster time; None without one.
+        snapshot_is_lost: whether its snapshot is unreadable; it then waits for the leader's.
+        snapshot_has_failed: whether there was no disk space for the last snapshot that it began.
+        snapshot_taking: the progress of a snapshot that it is taking.
+        snapshot_receiving: the progress of a snapshot that the leader is sending to it.
+        snapshot_restoring: the progress of a snapshot that it is reading.
+        snapshots_sending: the progress of snapshots that it is sending to followers.
+        client_address: where it serves clients; the address that was asked if it did not answer.
+        pid: its process id.
+        level: of the cluster, as far as the node has applied the log.
+        latest_level: the latest level that the node offers.
+        build: whether its core is `compiled` or `interpreted`.
+        tls_mode: `off`, `allow`, `prefer` or `require`.
+        certificates: those that it uses for new connections.
+        archive: as the node saw it last; None also without `--archive`.
+        findings: what is wrong.
+        reachable: whether it has answered this machine. If not, another node may have asked it.
+    """
+
+    id: int | None = None
+    role: str | None = None
+    term: int | None = None
+    commit_index: int | None = None
+    last_applied: int | None = None
+    raft_state_bytes: int | None = None
+    snapshot_index: int | None = None
+    snapshot_bytes: int | None = None
+    snapshot_age_ms: int | None = None
+    snapshot_is_lost: bool | None = None
+    snapshot_has_failed: bool | None = None
+    snapshot_taking: SnapshotProgress | None = None
+    snapshot_receiving: SnapshotProgress | None = None
+    snapshot_restoring: SnapshotProgress | None = None
+    snapshots_sending: tuple[SnapshotProgress, ...] | None = None
+    client_address: str
+    pid: int | None = None
+    level: int | None = None
+    latest_level: int | None = None
+    build: str | None = None
+    tls_mode: str | None = None
+    certificates: tuple[CertificateStatus, ...] | None = None
+    archive: ArchiveStatus | None = None
+    findings: tuple[FindingStatus, ...] | None = None
+    reachable: bool
+
+
+@click.command()
+@cluster_options
+@answer_timeout_option
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
+def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool) -> None:
+    """Shows the state of each given node.
+
+    That is its role, its term, how far its log is committed and applied, its snapshots, its
+    archive, when its certificates expire, and what is wrong. The exit status is 1 if no node
+    answers.
+    """
+    reports = asyncio.run(_reports(servers, access, timeout))
+    if as_json:
+        click.echo(msgspec.json.format(msgspec.json.encode(reports)))
+    else:
+        print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
+        if builds := describe_builds(reports):
+            click.echo(f"\n{builds}")
+        if (advice := advice_on_level(reports)) is not None:
+            click.echo(f"\n{advice}")
+        if found := summarize({r.id: r.findings or () for r in reports if r.id is not None}):
+            click.echo("".join(f"\n{each.line}" for each in found))
+    if not any(report.reachable for report in reports):
+        raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
+
+
+async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> list[NodeReport]:
+    """Asks each of these servers; those that do not answer are asked through the others."""
+    answers = await ask_each(servers, timeout_s=timeout_s, access=access)
+    check_admitted(answers)
+    for answer in answers:
+        if isinstance(answer, AccessRefusedError | UncheckedLoginError):
+            click.echo(f"quorate: warning: {answer}", err=True)
+    statuses = statuses_in(answers)
+    try:
+        common_cluster(statuses)
+    except CommandFailure as mixture:  # the table helps to find the node that does not belong
+        click.echo(f"quorate: warning: {mixture}", err=True)
+    by_server = dict(zip(servers, statuses, strict=True))
+    reachable = [server for server, found in by_server.items() if found is not None]
+    members = [member for found in statuses if found is not None for member in found.members]
+    unreachable = {m.id for m in members if m.client_address in by_server.keys() - {*reachable}}
+    forwarded = await ask_through(
+        reachable, sorted(unreachable), timeout_s=timeout_s, access=access
+    )
+    by_address = {found.client_address: found for found in forwarded}
+    return [
+        _report(server, found or by_address.get(server), reachable=found is not None)
+        for server, found in by_server.items()
+    ]
+
+
+def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:
+    if status is None:
+        return NodeReport(client_address=server, reachable=False)
+    status = msgspec.structs.replace(status, findings=findings_of(status))
+    fields = [name for name in NodeReport.__struct_fields__ if name != "reachable"]
+    return NodeReport(reachable=reachable, **{name: getattr(status, name) for name in fields})
+
+
+# ---------------------------------------------------------------------- the nodes
+
+_HEADINGS = (
+    "ID",
+    "ROLE",
+    "TERM",
+    "COMMIT INDEX",
+    "LAST APPLIED",
+    "RAFT STATE BYTES",
+    "CLIENT ADDRESS",
+    "PID",
+)
+
+
+def _cells(report: NodeReport) -> list[str]:
+    values = (
+        report.id,
+        _shown_role(report),
+        report.term,
+        report.commit_index,
+        report.last_applied,
+        report.raft_state_bytes,
+        report.client_address,
+        report.pid,
+    )
+    return ["-" if value is None else str(value) for value in values]
+
+
+def _shown_role(report: NodeReport) -> str:
+    if report.role is None:
+        return "unreachable"
+    return report.role if report.reachable else f"{report.role}, out of reach"
+
+
+def describe_builds(reports: Sequence[NodeReport]) -> str:
+    """Says which nodes run compiled; nothing if none has answered."""
+    nodes: dict[str, list[str]] = {}
+    for report in reports:
+        if report.build is not None:
+            nodes.setdefault(report.build, []).append(str(report.id))
+    parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
+    return f"The core is {', and '.join(parts)}." if parts else ""
+
+
+# ---------------------------------------------------------------------- the level
+
+
+def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
+    """Says how to go on with an upgrade. When all nodes offer a level, a finding does."""
+    # A node that has just started has not read the level yet.
+    known = {r.id: (r.level or 1, r.latest_level or 1) for r in reports if r.last_applied}
+    level = max((level for level, _ in known.values()), default=1)
+    latest = max((latest for _, latest in known.values()), default=1)
+    behind = ", ".join(str(node) for node, (_, its_latest) in known.items() if its_latest < latest)
+    if level >= latest or not behind:
+        return None
+    if LEVELS.draft_of(latest):
+        first = f"start node {behind} with this release and --preview-level, then "
+    else:
+        first = f"install the latest release on node {behind}, then "
+    return (
+        f"The cluster has level {level}. To use what level {latest} adds, {first}run "
+        "`quorate member raise-level`."
+    )
+
+
+# ---------------------------------------------------------------------- snapshots
+
+_SNAPSHOT_HEADINGS = ("ID", "SNAPSHOT INDEX", "SIZE", "AGE", "UNDER WAY")
+
+
+def _snapshot_rows(report: NodeReport) -> list[list[str]]:
+    """Makes a row for a node's newest snapshot, and one more for each further activity."""
+    cells = [str(report.id), "-", "-", "-"]
+    if report.snapshot_index:
+        cells[1] = str(report.snapshot_index)
+    if report.snapshot_bytes:
+        cells[2] = format_bytes(report.snapshot_bytes)
+    if report.snapshot_age_ms is not None:
+        cells[3] = format_duration(report.snapshot_age_ms)
+    first, *further = _snapshot_activities(report) or ["-"]
+    return [[*cells, first], *(["", "", "", "", line] for line in further)]
+
+
+def _snapshot_activities(report: NodeReport) -> list[str]:
+    lines = []
+    if report.snapshot_is_lost:
+        lines.append("lost: waiting for one from the leader")
+    if report.snapshot_has_failed:
+        lines.append("no room on the disk: will try again")
+    for verb, progress in (
+        ("taking", report.snapshot_taking),
+        ("receiving", report.snapshot_receiving),
+        ("restoring", report.snapshot_restoring),
+    ):
+        if progress is not None:
+            lines.append(f"{verb} {progress.index}: {format_progress(progress)}")
+    lines += [
+        f"sending {progress.index} to node {progress.to}: {format_progress(progress)}"
+        for progress in report.snapshots_sending or ()
+    ]
+    return lines
+
+
+def format_progress(progress: SnapshotProgress) -> str:
+    if progress.size is None:
+        return format_bytes(progress.offset)
+    return format_share(progress.offset, progress.size)
+
+
+# ---------------------------------------------------------------------- the archive
+
+_ARCHIVE_HEADINGS = ("ID", "ARCHIVING", "RESTORABLE INDEX", "LAG", "ARCHIVE")
+
+
+def _archive_row(report: NodeReport) -> list[str]:
+    archive = report.archive
+    if archive is None:
+        return [str(report.id), "no", "-", "-", "-"]
+    duty = "failing" if archive.trouble else "writing" if archive.is_writer else "standby"
+    index = str(archive.restorable_index or "-")
+    return [str(report.id), duty, index, format_duration(archive.lag_ms), archive.location]
+
+
+# ---------------------------------------------------------------------- certificates
+
+_CERTIFICATE_HEADINGS = ("ID", "TLS", "KIND", "EXPIRES", "SUBJECT")
+
+
+def _certificate_rows(report: NodeReport) -> list[list[str]]:
+    rows = [[each.kind, format_expiry(each), each.subject] for each in report.certificates or ()]
+    return [[str(report.id), str(report.tls_mode), *row] for row in rows or [["-", "-", "-"]]]
+
+
+# ---------------------------------------------------------------------- all tables
+
+
+def print_tables(
+    reports: Sequence[NodeReport], file: IO[str], *, is_terminal: bool, width: int | None = None
+) -> None:
+    """Prints tables of the nodes, and of the snapshots, archives and certificates that they have.
+
+    Args:
+        reports: one for each node.
+        file: where to print them.
+        is_terminal: whether to lay them out for a terminal, or plainly for other programs.
+        width: the width of the terminal in columns; None to ask the terminal.
+    """
+    nodes = [_cells(report) for report in reports]
+    styles = {"leader": "bold green", None: "red"}
+    node_styles = {
+        position: styles[report.role]
+        for position, report in enumerate(reports)
+        if report.role in styles
+    }
+    answered = [report for report in reports if report.id is not None]
+    snapshots = [row for report in answered for row in _snapshot_rows(report)]
+    tables: list[tuple[Row, list[list[str]], dict[int, str]]] = [(_HEADINGS, nodes, node_styles)]
+    if snapshots:
+        tables.append((_SNAPSHOT_HEADINGS, snapshots, {}))
+    if any(report.archive for report in answered):
+        tables.append((_ARCHIVE_HEADINGS, [_archive_row(report) for report in answered], {}))
+    if any(report.certificates for report in answered):
+        certificates = [row for report in answered for row in _certificate_rows(report)]
+        tables.append((_CERTIFICATE_HEADINGS, certificates, {}))
+    for position, (headings, rows, row_styles) in enumerate(tables):
+        if position:
+            click.echo(file=file)
+        if is_terminal:
+            print_rich_table(headings, rows, row_styles, file, width)
+        else:
+            print_plain_table(headings, rows, file)

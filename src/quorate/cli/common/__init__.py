@@ -1,0 +1,1 @@
+"""Options, types and output that several commands share."""

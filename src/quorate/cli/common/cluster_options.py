@@ -1,0 +1,120 @@
+"""The options of all commands that talk to a cluster: its servers, TLS and the login."""
+
+import functools
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from quorate.admin.access_advice import ACCESS_ADVICE, PASSWORD_VARIABLE
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.parameters import Directory
+from quorate.client.connection.access import ANONYMOUS, access_to, client_context, read_password
+from quorate.client.core.urls import Urls, parse_urls
+
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+def _parse_servers(
+    ctx: click.Context, _parameter: click.Parameter, text: str | None
+) -> Urls | None:
+    if text is None:
+        return None
+    try:
+        urls = parse_urls(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+    if urls.password and ctx.get_parameter_source("servers") is ParameterSource.COMMANDLINE:
+        raise click.BadParameter(
+            "all users of this machine can read a password on the command line: "
+            f"{ACCESS_ADVICE['NOAUTH']} or QUORATE_SERVERS"
+        )
+    return urls
+
+
+_OPTIONS: dict[str, dict[str, Any]] = {
+    "servers": {
+        "metavar": "HOST:PORT,...",
+        "required": True,
+        "callback": _parse_servers,
+        "help": "Client addresses of the cluster's nodes, separated by commas.",
+    },
+    "tls": {"is_flag": True, "help": "Use TLS. The next four options and rediss:// imply it."},
+    "tls_dir": {"type": Directory(), "help": "A folder with files from `quorate cert`."},
+    "ca": {"type": _FILE, "help": "The authorities to trust; by default those of the system."},
+    "cert": {"type": _FILE, "help": "This client's certificate, if the nodes ask for one."},
+    "key": {"type": _FILE, "help": "The private key of --cert."},
+    "user": {"metavar": "NAME", "help": "The user to log in as; by default `default`."},
+    "password_file": {
+        "type": _FILE,
+        "help": f"A file with the password. Or set {PASSWORD_VARIABLE} to the password itself.",
+    },
+}
+_VARIABLES = {name: f"QUORATE_{name.upper()}" for name in _OPTIONS}
+CLUSTER_VARIABLES = (*_VARIABLES.values(), PASSWORD_VARIABLE)
+
+
+def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the options to a command, which takes them as `servers` and `access`."""
+    return _add_options(command, _OPTIONS)
+
+
+def optional_cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Does as `cluster_options`, but `servers` is empty if none are given."""
+    return _add_options(command, _OPTIONS | {"servers": _OPTIONS["servers"] | {"required": False}})
+
+
+def _add_options(
+    command: Callable[..., Any], options: dict[str, dict[str, Any]]
+) -> Callable[..., Any]:
+    @functools.wraps(command)
+    def with_access(
+        *,
+        servers: Urls | None,
+        tls: bool,
+        tls_dir: Path | None,
+        ca: Path | None,
+        cert: Path | None,
+        key_file: Path | None,
+        user: str | None,
+        password_file: Path | None,
+        **others: object,
+    ) -> object:
+        if servers is None:
+            return command(servers=(), access=ANONYMOUS, **others)
+        files = _tls_files(tls_dir, ca, cert, key_file)
+        try:
+            context = client_context(*files) if tls or any(files) else None
+            password = None if password_file is None else read_password(password_file)
+        except ValueError as error:
+            raise CommandFailure(str(error), ExitStatus.USAGE) from error
+        access = access_to(
+            servers, user, password or os.environ.get(PASSWORD_VARIABLE) or None, context
+        )
+        return command(servers=servers.servers, access=access, **others)
+
+    for name, settings in reversed(options.items()):
+        parameter = "key_file" if name == "key" else name  # some commands have an argument KEY
+        flag = f"--{name.replace('_', '-')}"
+        option = click.option(
+            flag, parameter, envvar=_VARIABLES[name], show_envvar=True, **settings
+        )
+        option(with_access)
+    return with_access
+
+
+def _tls_files(
+    directory: Path | None, ca: Path | None, cert: Path | None, key: Path | None
+) -> tuple[Path | None, ...]:
+    """Returns the arguments of `client_context`; the folder has those that no option names."""
+    crl = None
+    if directory is not None and ca is None:
+        ca = directory / "ca.crt"
+        if (directory / "ca.crl").exists():
+            crl = directory / "ca.crl"
+    if directory is not None and cert is None and (directory / "client.key").exists():
+        cert, key = directory / "client.crt", key or directory / "client.key"
+    return ca, cert, key, crl

@@ -1,0 +1,142 @@
+"""A file of `quorate backup` or `export`: it gets its name only when it is whole and durable."""
+
+import contextlib
+import errno
+import os
+import tempfile
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.system_errors import explained
+
+_NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
+"""What file systems without hard links answer."""
+
+
+class OutputFile:
+    """A temporary file beside the place of the final one, which only its owner can read.
+
+    Everything raises `CommandFailure` if the place cannot be used.
+
+    Args:
+        path: a file, or an existing folder.
+        may_replace: whether a file at `path` is replaced.
+    """
+
+    def __init__(self, path: Path, *, may_replace: bool) -> None:
+        self._given = path
+        self._may_replace = may_replace
+        self._size = 0
+        with self._explained_errors():
+            self._is_folder = path.is_dir()
+            if not self._is_folder:
+                _check_file(path, may_replace=may_replace)
+            self._target = Path(os.path.realpath(path))  # a link goes on pointing to it
+            self._folder = self._target if self._is_folder else self._target.parent
+            self._descriptor, name = tempfile.mkstemp(".part", ".quorate-backup-", self._folder)
+        self._temporary = Path(name)
+
+    def clear(self) -> None:
+        """Drops what was written."""
+        with self._explained_errors():
+            os.ftruncate(self._descriptor, 0)
+        self._size = 0
+
+    def append(self, data: bytes) -> None:
+        with self._explained_errors():
+            while data:
+                written = os.pwrite(self._descriptor, data, self._size)
+                self._size += written
+                data = data[written:]
+
+    @contextlib.contextmanager
+    def reading(self) -> Iterator[LocalFile]:
+        """Lets the caller read what was written."""
+        with self._explained_errors():
+            yield LocalFile(self._descriptor)
+
+    def publish(self, name_in_folder: str = "") -> Path:
+        """Makes the file durable under its name, and returns its path.
+
+        Args:
+            name_in_folder: if a folder was given. It gets a number if the name is taken.
+        """
+        with self._explained_errors():
+            os.fsync(self._descriptor)
+            path = self._given
+            if self._is_folder:
+                path /= self._rename_in_folder(Path(name_in_folder))
+            elif self._may_replace:
+                self._temporary.replace(self._target)
+            elif not self._rename_if_free(self._target):
+                raise _exists(path)
+            _sync_folder(self._folder)
+        return path
+
+    def close(self) -> None:
+        """Removes the file, unless it was published."""
+        with self._explained_errors():
+            try:
+                os.close(self._descriptor)
+            finally:
+                self._temporary.unlink(missing_ok=True)
+
+    def _rename_in_folder(self, wanted: Path) -> Path:
+        names = (wanted if n == 1 else wanted.with_stem(f"{wanted.stem}-{n}") for n in count(1))
+        return next(name for name in names if self._rename_if_free(self._folder / name))
+
+    def _rename_if_free(self, path: Path) -> bool:
+        """Renames the file unless the name is taken, which a link finds out atomically."""
+        try:
+            path.hardlink_to(self._temporary)
+        except FileExistsError:
+            return False
+        except OSError as error:
+            if error.errno not in _NO_LINKS:
+                raise
+            if os.path.lexists(path):
+                return False
+            self._temporary.rename(path)
+        else:
+            self._temporary.unlink()
+        return True
+
+    @contextlib.contextmanager
+    def _explained_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise CommandFailure(f"cannot write {self._given}: {explained(error)}") from error
+
+
+def _check_file(path: Path, *, may_replace: bool) -> None:
+    if not path.exists():
+        if not path.parent.exists():
+            raise CommandFailure(f"there is no folder {path.parent}: make it, or correct the path")
+    elif not path.is_file():
+        message = f"{path} is a device or a pipe, where no backup can be checked: give a file"
+        raise CommandFailure(message, ExitStatus.USAGE)
+    elif not may_replace:
+        raise _exists(path)
+
+
+def _exists(path: Path) -> CommandFailure:
+    return CommandFailure(f"{path} exists: give another name, or --force to replace it")
+
+
+def _sync_folder(folder: Path) -> None:
+    try:
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    except PermissionError:  # a folder in which this user may only write
+        os.sync()
+        return
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # some network file systems cannot sync a folder
+            raise
+    finally:
+        os.close(descriptor)

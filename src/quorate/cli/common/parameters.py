@@ -1,0 +1,129 @@
+"""The types, options and arguments that several commands share."""
+
+import math
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, ClassVar
+
+import click
+
+from quorate.admin.errors import ExitStatus
+from quorate.raft.configuration import MAX_NODE_ID
+from quorate.runtime.files.directory_names import directory_name_problem
+
+
+def show_help_without_command(ctx: click.Context) -> None:
+    """Prints the help of a command group and exits with a usage error if no command was given."""
+    if ctx.invoked_subcommand is None:
+        click.echo(ctx.get_help(), err=True)
+        ctx.exit(ExitStatus.USAGE)
+
+
+class NodeNumber(click.IntRange):
+    name = "id"
+
+    def __init__(self) -> None:
+        super().__init__(1, MAX_NODE_ID)
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> int:
+        try:
+            number: int = super().convert(value, param, ctx)
+        except click.BadParameter:
+            self.fail(
+                f"{value!r} is not a node number: give one number from 1 to {MAX_NODE_ID}, as "
+                "`quorate member list` shows it",
+                param,
+                ctx,
+            )
+        return number
+
+
+class WholeNumber(click.IntRange):
+    name = "whole number"
+
+
+class Seconds(click.FloatRange):
+    """A duration within bounds; `nan` is refused."""
+
+    name = "seconds"
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> float:
+        try:
+            is_number = not math.isnan(float(value))
+        except ValueError:
+            is_number = False
+        if not is_number:
+            self.fail(f"{value!r} is not a number of seconds, such as 2.5", param, ctx)
+        seconds: float = super().convert(value, param, ctx)
+        return seconds
+
+
+class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
+    """A number of bytes, with or without a unit, or `never`.
+
+    Args:
+        unbounded: the value of `never`; None if that word is refused.
+    """
+
+    name = "size"
+    _UNITS: ClassVar = {"": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
+
+    def __init__(self, *, unbounded: int | None = None) -> None:
+        self._unbounded = unbounded
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> int:
+        text = str(value).strip()
+        if self._unbounded is not None and text in {"never", str(self._unbounded)}:
+            return self._unbounded
+        found = re.fullmatch(r"([0-9]{1,15}) ?([A-Z]*)", text.upper(), re.ASCII)
+        if found is None or found[2] not in self._UNITS:
+            never = "" if self._unbounded is None else ", or never"
+            self.fail(
+                f"{value!r} is not a size: write a number of bytes, a number followed by KiB, MiB "
+                f"or GiB{never}",
+                param,
+                ctx,
+            )
+        return int(found[1]) * self._UNITS[found[2]]
+
+
+class Directory(click.Path):
+    """A directory that need not exist."""
+
+    def __init__(self) -> None:
+        super().__init__(path_type=Path, file_okay=False)
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> Any:  # noqa: ANN401 - click's signature
+        if problem := directory_name_problem(str(value)):
+            self.fail(problem, param, ctx)
+        return super().convert(value, param, ctx)
+
+
+answer_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
+    "--timeout",
+    type=Seconds(0.01, 3600),
+    default=2.0,
+    show_default=True,
+    help="Seconds to wait for each node.",
+)

@@ -1,0 +1,1 @@
+"""`quorate serve` and its options."""

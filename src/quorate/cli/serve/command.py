@@ -1,0 +1,439 @@
+"""`quorate serve`: runs one node."""
+
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from functools import partial
+from pathlib import Path
+
+import click
+import msgspec
+from click.core import ParameterSource
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.failed_command import advice_of_node
+from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber
+from quorate.cli.healing.restart import run_healable
+from quorate.cli.serve.config_file import use_config_file
+from quorate.cli.serve.log_format import (
+    IS_RUNNING,
+    LOG_FORMAT_VARIABLE,
+    LOG_FORMATS,
+    start_log,
+    use_log_format,
+)
+from quorate.cli.serve.next_start import NextStartReader
+from quorate.cli.serve.options import (
+    DEFAULT_ARCHIVE_HOLD_BYTES,
+    ConfigError,
+    ServeOptions,
+    fitted_server_config,
+)
+from quorate.cli.serve.rejoining import run_rejoining
+from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
+from quorate.kv.lua.self_check import LuaDiffersError
+from quorate.node.limits import NodeLimits
+from quorate.raft.settings import Settings
+from quorate.replica.failures import ApplyError
+from quorate.replica.replicated_state import UnknownLevelError
+from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.runtime.tls_settings import TLS_MODES, CertificateError
+from quorate.server.founding import StartError
+from quorate.server.ports.listening import CannotListenError
+from quorate.server.process.environment import ServerEnvironment
+from quorate.server.process.setup import make_threads_small
+from quorate.server.serve import ServerConfig, run_server
+from quorate.storage.errors import StorageError
+
+_RAFT = Settings()
+_LIMITS = NodeLimits()
+_SNAPSHOTS = SnapshotSettings()
+_ONE_HOUR_MS = 3_600_000
+_STOP_MARGIN_S = 6.0
+"""When standard input has closed, the process may take this much longer than an orderly stop."""
+_ARGUMENTS = "quorate.arguments"
+
+
+class _ServeCommand(click.Command):
+    """Keeps its arguments, so that a running node can check its next start."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[_ARGUMENTS] = tuple(args)
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_ServeCommand, context_settings={"show_default": True})
+@click.option(
+    "--config",
+    type=click.Path(path_type=Path, dir_okay=False),
+    envvar="QUORATE_CONFIG",
+    is_eager=True,
+    callback=use_config_file,
+    help="A TOML file with these options.",
+)
+@click.option(
+    "--id",
+    type=NodeNumber(),
+    envvar="QUORATE_ID",
+    required=True,
+    help="This node's number, unique in the cluster.",
+)
+@click.option(
+    "--data-dir",
+    envvar="QUORATE_DATA_DIR",
+    required=True,
+    help="This node's data directory. No other node may use it.",
+)
+@click.option(
+    "--client",
+    metavar="HOST:PORT",
+    envvar="QUORATE_CLIENT",
+    help="This node's address for clients. By default the one in its --member.",
+)
+@click.option(
+    "--peer",
+    metavar="HOST:PORT",
+    envvar="QUORATE_PEER",
+    help="This node's address for other nodes. By default the one in its --member.",
+)
+@click.option(
+    "--listen-client",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_LISTEN_CLIENT",
+    help="The address to listen on for clients, if it differs from --client: in a container or "
+    "behind NAT. May be repeated; 0.0.0.0 and [::] mean all addresses of this machine.",
+)
+@click.option(
+    "--listen-peer",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_LISTEN_PEER",
+    help="The address to listen on for other nodes, if it differs from --peer. May be repeated.",
+)
+@click.option(
+    "--listen-http",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_LISTEN_HTTP",
+    help="The address to listen on for browsers, health checks and Prometheus. May be repeated. "
+    "Without it, the node serves no HTTP.",
+)
+@click.option(
+    "--member",
+    "members",
+    metavar="ID=PEERHOST:PORT,CLIENTHOST:PORT",
+    multiple=True,
+    envvar=["QUORATE_MEMBERS", "QUORATE_MEMBER"],
+    help="A member of the cluster: its number, its address for other nodes and its address for "
+    "clients. Repeat it for each member, this node included, or give all members separated by "
+    "spaces.",
+)
+@click.option(
+    "--initialize",
+    metavar="CLUSTER_ID",
+    envvar="QUORATE_INITIALIZE",
+    help="Create a new cluster with this id, if the data directory is empty; otherwise this has no "
+    "effect. Give the same id on all nodes of the cluster.",
+)
+@click.option(
+    "--join",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_JOIN",
+    help="Join an existing cluster, if the data directory is empty; otherwise this has no effect. "
+    "Give the client address of one of its nodes; may be repeated. Then run `quorate member add` "
+    "to make this node a member.",
+)
+@click.option(
+    "--rejoin",
+    is_flag=True,
+    envvar="QUORATE_REJOIN",
+    help="With --initialize: if the data directory is empty and the cluster exists, take this "
+    "node's place in it again, as `quorate member rejoin` does. A new cluster then begins only "
+    "when all its members run.",
+)
+@click.option(
+    "--tls-dir",
+    metavar="DIRECTORY",
+    envvar="QUORATE_TLS_DIR",
+    help="Use TLS with the files that `quorate cert` has made: ca.crt, node-ID.crt, node-ID.key, "
+    "and ca.crl if it exists. All files for TLS are read anew when they change.",
+)
+@click.option(
+    "--tls-ca",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CA",
+    help="The certificates of the authorities that this node trusts.",
+)
+@click.option(
+    "--tls-cert",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CERT",
+    help="This node's certificate, for clients and for other nodes.",
+)
+@click.option(
+    "--tls-key",
+    metavar="FILE",
+    envvar="QUORATE_TLS_KEY",
+    help="The private key of that certificate.",
+)
+@click.option(
+    "--tls-crl",
+    metavar="FILE",
+    envvar="QUORATE_TLS_CRL",
+    help="A list of revoked certificates from each authority.",
+)
+@click.option(
+    "--tls-mode",
+    type=click.Choice(TLS_MODES),
+    envvar="QUORATE_TLS_MODE",
+    help="The steps by which a running cluster changes to TLS: `allow` accepts it, `prefer` also "
+    "connects to other nodes with it, and `require`, the default, refuses plain text.",
+)
+@click.option(
+    "--tls-auth-clients",
+    is_flag=True,
+    envvar="QUORATE_TLS_AUTH_CLIENTS",
+    help="Require a certificate of each client that uses TLS.",
+)
+@click.option(
+    "--admin-password-file",
+    metavar="FILE",
+    envvar="QUORATE_ADMIN_PASSWORD_FILE",
+    help="A file with the password of the administrator, the user `default`; or set "
+    "QUORATE_ADMIN_PASSWORD. It changes nothing in a cluster that has a password.",
+)
+@click.option(
+    "--reset-admin",
+    is_flag=True,
+    envvar="QUORATE_RESET_ADMIN",
+    help="Give the user `default` that password and all permissions again. For one start, after "
+    "the password was lost.",
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    envvar="QUORATE_INSECURE",
+    help="Allow addresses that other machines can reach, even without TLS or without a password.",
+)
+@click.option(
+    "--election-timeout-ms",
+    type=WholeNumber(10, _ONE_HOUR_MS),
+    default=_RAFT.election_timeout_us // 1000,
+    envvar="QUORATE_ELECTION_TIMEOUT_MS",
+    help="The shortest time without a leader before an election. Use the same value on all nodes.",
+)
+@click.option(
+    "--heartbeat-ms",
+    type=WholeNumber(1, _ONE_HOUR_MS),
+    default=_RAFT.heartbeat_interval_us // 1000,
+    envvar="QUORATE_HEARTBEAT_MS",
+    help="The longest time between two messages from the leader. Use the same value on all nodes.",
+)
+@click.option(
+    "--command-timeout-s",
+    type=Seconds(0.1, 3600),
+    default=_LIMITS.command_timeout_us / 1_000_000,
+    envvar="QUORATE_COMMAND_TIMEOUT_S",
+    help="The longest time that a client's command waits for its result.",
+)
+@click.option(
+    "--shed-with-loading",
+    is_flag=True,
+    envvar="QUORATE_SHED_WITH_LOADING",
+    help="While this node cannot serve, answer the first command on data of a new connection with "
+    "LOADING and close it. For programs that reconnect for ever but end at other errors.",
+)
+@click.option(
+    "--max-connections",
+    type=WholeNumber(min=1),
+    default=_LIMITS.max_connections,
+    envvar="QUORATE_MAX_CONNECTIONS",
+    help="The largest number of client connections.",
+)
+@click.option(
+    "--max-key-bytes",
+    type=WholeNumber(1, _LIMITS.request.max_bulk_bytes),
+    default=_LIMITS.max_key_bytes,
+    envvar="QUORATE_MAX_KEY_BYTES",
+    help="The longest key that this node accepts.",
+)
+@click.option(
+    "--max-value-bytes",
+    type=WholeNumber(1, LARGEST_VALUE_BYTES),
+    default=_LIMITS.max_large_value_bytes,
+    envvar="QUORATE_MAX_VALUE_BYTES",
+    help="The longest value that this node accepts in one command; 1048576 at most while the "
+    "cluster has level 1.",
+)
+@click.option(
+    "--max-spool-bytes",
+    metavar="SIZE",
+    type=Size(),
+    default=f"{_LIMITS.node_spool_bytes // 2**30}GiB",
+    envvar="QUORATE_MAX_SPOOL_BYTES",
+    help="Disk for the input of clients that send a pipeline without reading its replies; 0 for "
+    "none.",
+)
+@click.option(
+    "--memory",
+    metavar="SIZE",
+    type=Size(),
+    envvar="QUORATE_MEMORY",
+    help="The memory that this node may use; by default what its cgroup, `ulimit` and the machine "
+    "allow. With little of it, the defaults of --max-raft-state and --archive-hold are lower, "
+    "and from level 7 on those of --max-connections and --max-value-bytes.",
+)
+@click.option(
+    "--maxmemory",
+    metavar="SIZE",
+    type=Size(),
+    envvar="QUORATE_MAXMEMORY",
+    help="The cluster's limit on its data, unless CONFIG SET has chosen one; 0 for none. By "
+    "default a new cluster gets what its smallest voter survives. Use the same value on all nodes.",
+)
+@click.option(
+    "--max-raft-state",
+    metavar="SIZE",
+    type=Size(unbounded=NEVER),
+    default=f"{_SNAPSHOTS.max_raft_state // 2**20}MiB",
+    envvar="QUORATE_MAX_RAFT_STATE",
+    help="The size of the log at which a snapshot replaces it: a number of bytes, or a number with "
+    "KiB, MiB or GiB. With `never`, the node takes snapshots only on request.",
+)
+@click.option(
+    "--archive",
+    metavar="FOLDER|s3://BUCKET/PREFIX",
+    envvar="QUORATE_ARCHIVE",
+    help="Copy the log and snapshots there all the time, so that `quorate restore` can bring back "
+    "any moment. Give it on every node; the nodes may share one location.",
+)
+@click.option(
+    "--archive-hold",
+    metavar="SIZE",
+    type=Size(unbounded=sys.maxsize),
+    default=f"{DEFAULT_ARCHIVE_HOLD_BYTES // 2**20}MiB",
+    envvar="QUORATE_ARCHIVE_HOLD",
+    help="How much old log this node keeps, in memory and on disk, while the archive lacks it. "
+    "Beyond that, the archive gets a gap. With `never`, there is no limit.",
+)
+@click.option(
+    "--archive-keep-days",
+    type=WholeNumber(1, 36_500),
+    envvar="QUORATE_ARCHIVE_KEEP_DAYS",
+    help="Remove from the archive what only older moments need. By default nothing is removed.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(list(LOG_FORMATS)),
+    default="text",
+    envvar=LOG_FORMAT_VARIABLE,
+    is_eager=True,
+    callback=use_log_format,
+    help="The form of the lines on standard error: plain text, or one JSON object each.",
+)
+@click.option(
+    "--preview-level",
+    is_flag=True,
+    envvar="QUORATE_PREVIEW_LEVEL",
+    help="Let an existing cluster be raised to a level that is still a draft, once all members "
+    "have this option. Later releases may not open its data.",
+)
+@click.option(
+    "--enable-debug-command",
+    is_flag=True,
+    envvar="QUORATE_ENABLE_DEBUG_COMMAND",
+    help="Let any client block this node with DEBUG SLEEP or DEBUG STATE. For tests only.",
+)
+@click.option(
+    "--stop-with-stdin",
+    is_flag=True,
+    envvar="QUORATE_STOP_WITH_STDIN",
+    help="Stop when standard input is closed, so that the node ends with the process that has "
+    "started it.",
+)
+@click.pass_context
+def serve(
+    ctx: click.Context, /, *, log_format: str, rejoin: bool, stop_with_stdin: bool, **_: object
+) -> None:
+    """Runs one node until SIGTERM or Ctrl-C.
+
+    Every option can also be set by an environment variable: QUORATE_ and its name, such as
+    QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except --config,
+    --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
+    variables, and these override the file.
+    """
+    make_threads_small()
+    start_log(log_format)
+    config = _config_of(ctx)
+    reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
+    config = msgspec.structs.replace(config, next_start=reader)
+    if stop_with_stdin:
+        timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
+        stopper = threading.Thread(
+            target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
+        )
+        stopper.start()
+    run = run_rejoining if rejoin else run_server
+    try:
+        run_healable(run, config, ctx.ensure_object(ServerEnvironment))
+    except (
+        CannotListenError,
+        CertificateError,
+        LuaDiffersError,
+        StartError,
+        StorageError,
+        UnknownLevelError,
+    ) as error:
+        raise CommandFailure(str(error)) from error
+    except ApplyError as error:
+        raise CommandFailure(advice_of_node(error, config.data_dir, config.node)) from None
+
+
+def _config_of(ctx: click.Context) -> ServerConfig:
+    given = {
+        name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
+    try:
+        return fitted_server_config(msgspec.convert(ctx.params, ServeOptions), given=given)
+    except ConfigError as error:
+        raise CommandFailure(str(error), ExitStatus.USAGE) from error
+
+
+def _files_of(ctx: click.Context) -> list[Path]:
+    return [
+        Path(ctx.params[name]) for name in ("config", "admin_password_file") if ctx.params[name]
+    ]
+
+
+def _read_again(arguments: tuple[str, ...]) -> tuple[ServerConfig, list[Path]]:
+    with click.Context(serve) as ctx:
+        ctx.meta[IS_RUNNING] = True
+        serve.parse_args(ctx, list(arguments))
+        return _config_of(ctx), _files_of(ctx)
+
+
+def _stop_when_stdin_closes(timeout_s: float) -> None:
+    _wait_for_end_of_stdin()
+    os.kill(os.getpid(), signal.SIGTERM)
+    # The event loop handles SIGTERM. If it hangs, the process must end all the same.
+    time.sleep(timeout_s)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def _wait_for_end_of_stdin() -> None:
+    poll = select.poll()
+    poll.register(0, select.POLLIN)
+    while True:
+        poll.poll()
+        try:
+            if not os.read(0, 4096):
+                return
+        except BlockingIOError:  # another process has made the shared file non-blocking
+            continue
+        except OSError:  # its terminal was closed
+            return

@@ -1,0 +1,94 @@
+"""`quorate serve --log-format`: writes a node's log to standard error, as text or as JSON lines.
+
+Not all output passes through `logging`: errors of the command line and reports of Python itself are
+printed. With JSON, `sys.stderr` is replaced by a stream that converts those lines too.
+"""
+
+import io
+import logging
+import sys
+import traceback
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from typing import TextIO
+
+import click
+
+from quorate.runtime.clock import wall_clock_ms
+from quorate.server.process.background_output import write_output_in_background
+from quorate.server.process.log_lines import LineFormat, json_line, text_line
+
+LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
+IS_RUNNING = "quorate.is_running"
+"""In the `meta` of a context: a running node reads its options again, and keeps its log."""
+LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
+_LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
+"""The beginnings of the lines that the `quorate` command prints."""
+
+
+def anticipate_log_format(arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+    """Applies the format of `quorate serve` to what is printed before its options are parsed."""
+    if not arguments or arguments[0] != "serve":
+        return
+    words = [part for argument in arguments for part in argument.split("=", 1)]
+    given = [value for option, value in pairwise(words) if option == "--log-format"]
+    if (given[-1] if given else environment.get(LOG_FORMAT_VARIABLE)) == "json":
+        _print_as_json()
+
+
+def use_log_format(ctx: click.Context, _parameter: click.Parameter, name: str) -> str:
+    """Applies the format to errors in the other options; a callback for an eager option."""
+    if name == "json" and not ctx.meta.get(IS_RUNNING):
+        _print_as_json()
+    return name
+
+
+def start_log(name: str) -> None:
+    """Sends the log to standard error in this format. No output blocks the process from now on."""
+    if isinstance(sys.stderr, _JsonLines):
+        sys.stderr = sys.stderr.target
+    write_output_in_background(line_format=LOG_FORMATS[name])
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(_Formatter(LOG_FORMATS[name]))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    if name == "json":
+        _print_as_json()
+
+
+def _print_as_json() -> None:
+    if not isinstance(sys.stderr, _JsonLines):
+        lines = _JsonLines(sys.stderr)
+        sys.stderr = lines
+        sys.excepthook = lambda _kind, error, _traceback: lines.write_crash(error)
+
+
+class _Formatter(logging.Formatter):
+    def __init__(self, line_format: LineFormat) -> None:
+        super().__init__()
+        self._line_format = line_format
+
+    def format(self, record: logging.LogRecord) -> str:
+        return self._line_format(record.created, record.levelname, super().format(record))
+
+
+class _JsonLines(io.TextIOBase):
+    """Writes each line that is printed to it as a JSON line to `target`."""
+
+    def __init__(self, target: TextIO) -> None:
+        self.target = target
+        self._unfinished = ""
+
+    def write(self, text: str) -> int:
+        *lines, self._unfinished = (self._unfinished + text).split("\n")
+        for line in filter(None, lines):
+            prefix = next(filter(line.startswith, _LEVELS), "")
+            self._write_line(_LEVELS.get(prefix, "ERROR"), line.removeprefix(prefix))
+        return len(text)
+
+    def write_crash(self, error: BaseException) -> None:
+        """Writes an uncaught error with its traceback as one line."""
+        self._write_line("CRITICAL", "".join(traceback.format_exception(error)).rstrip())
+
+    def _write_line(self, level: str, message: str) -> None:
+        self.target.write(f"{json_line(wall_clock_ms() / 1000, level, message)}\n")
+        self.target.flush()

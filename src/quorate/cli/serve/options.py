@@ -1,0 +1,475 @@
+"""Makes a server's configuration from the options of `quorate serve`.
+
+Options that contradict each other are refused here, before anything is written.
+"""
+
+import os
+import re
+from collections.abc import Container, Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from quorate.client.connection.access import read_password
+from quorate.kv.data.keyspace import DEFAULT_MAX_VALUE_BYTES
+from quorate.node.limits import NodeLimits
+from quorate.node.memory_plan import LEAST_MEMORY_BYTES, MemoryPlan
+from quorate.node.settings import NodeSettings
+from quorate.protocol.addresses import (
+    check_advertised_address,
+    clean_address,
+    is_loopback,
+    parse_address,
+    parse_resolvable_address,
+    split_addresses,
+)
+from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
+from quorate.raft.settings import SPARE_DELAY_US, Settings
+from quorate.replica.settings import SnapshotSettings
+from quorate.runtime.files.directory_names import directory_name_problem
+from quorate.runtime.stores.location import open_store
+from quorate.runtime.tls_settings import TlsMode, TlsSettings
+from quorate.server.archiving.settings import ArchiveSettings
+from quorate.server.process.memory import Memory, find_memory
+from quorate.server.serve import ServerConfig
+from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
+
+ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
+DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024
+_MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
+_MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
+_MAX_CLUSTER_ID_LENGTH = 64
+_DEBUG_SLEEP_US = 60_000_000
+
+
+class ConfigError(Exception):
+    """The options are wrong or contradict each other; the text says what to do."""
+
+
+class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options from the command line, the environment and the file together."""
+
+    id: int
+    data_dir: str
+    client: str | None
+    peer: str | None
+    listen_client: tuple[str, ...]
+    listen_peer: tuple[str, ...]
+    listen_http: tuple[str, ...]
+    members: tuple[str, ...]
+    initialize: str | None
+    join: tuple[str, ...]
+    rejoin: bool
+    insecure: bool
+    tls_dir: str | None
+    tls_ca: str | None
+    tls_cert: str | None
+    tls_key: str | None
+    tls_crl: str | None
+    tls_mode: TlsMode | None
+    tls_auth_clients: bool
+    admin_password_file: str | None
+    reset_admin: bool
+    election_timeout_ms: int
+    heartbeat_ms: int
+    command_timeout_s: float
+    shed_with_loading: bool
+    max_connections: int
+    max_key_bytes: int
+    max_value_bytes: int
+    max_spool_bytes: int
+    memory: int | None
+    maxmemory: int | None
+    max_raft_state: int
+    archive: str | None
+    archive_hold: int
+    archive_keep_days: int | None
+    preview_level: bool
+    enable_debug_command: bool
+
+
+def server_config(options: ServeOptions) -> ServerConfig:
+    """Makes the configuration.
+
+    Raises:
+        ConfigError: an option is wrong, or options contradict each other.
+    """
+    if problem := directory_name_problem(options.data_dir):
+        raise ConfigError(f"--data-dir: {problem}")
+    members = parse_members(options.members)
+    if options.join and (options.initialize is not None or members):
+        raise ConfigError(
+            "--join is for an existing cluster, which tells the node its members: remove "
+            "--initialize and --member"
+        )
+    if options.initialize is not None:
+        check_new_cluster(options.initialize, members)
+    elif options.rejoin:
+        raise ConfigError(
+            "--rejoin needs the cluster's id and its members: give --initialize and a --member for "
+            "each, or remove --rejoin"
+        )
+    join = tuple(_read_addresses(options.join, "--join"))
+    client, peer = _own_addresses(options, members)
+    if client == peer:
+        raise ConfigError(
+            f"this node's client and peer address are both {client}: give them different ports"
+        )
+    if options.join:
+        check_own_address(client, "--client")
+        check_own_address(peer, "--peer")
+    listen_client = tuple(_read_addresses(options.listen_client, "--listen-client"))
+    listen_peer = tuple(_read_addresses(options.listen_peer, "--listen-peer"))
+    listen_http = tuple(_read_addresses(options.listen_http, "--listen-http"))
+    _check_listens_apart(listen_client or (client,), listen_peer or (peer,))
+    tls, password = _tls_settings(options), _admin_password(options)
+    public = (
+        _public_address("client", client, listen_client)
+        or _public_address("peer", peer, listen_peer)
+        or (_public_address("http", "", listen_http) if listen_http else "")
+    )
+    exposure = _check_exposure(public, tls, password, is_allowed=options.insecure)
+    return ServerConfig(
+        node=NodeId(options.id),
+        data_dir=options.data_dir,
+        client_address=client,
+        peer_address=peer,
+        listen_client=listen_client,
+        listen_peer=listen_peer,
+        listen_http=listen_http,
+        members=members,
+        initialize=options.initialize,
+        join=join,
+        tls=tls,
+        exposure=exposure,
+        archive=_archive_settings(options),
+        settings=NodeSettings(
+            raft=_raft_settings(options),
+            snapshots=SnapshotSettings(max_raft_state=options.max_raft_state),
+            limits=NodeLimits(
+                command_timeout_us=round(options.command_timeout_s * 1_000_000),
+                sheds_with_loading=options.shed_with_loading,
+                max_connections=options.max_connections,
+                max_key_bytes=options.max_key_bytes,
+                max_value_bytes=min(options.max_value_bytes, DEFAULT_MAX_VALUE_BYTES),
+                max_large_value_bytes=options.max_value_bytes,
+                node_spool_bytes=options.max_spool_bytes,
+                debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
+            ),
+            levels=PREVIEW_LEVELS if options.preview_level else LEVELS,
+            max_memory=options.maxmemory,
+            admin_password=password,
+            resets_admin=options.reset_admin,
+        ),
+    )
+
+
+# ---------------------------------------------------------------------- memory
+
+
+def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> ServerConfig:
+    """Makes the configuration, with limits that the node's memory allows.
+
+    Args:
+        options: all of them.
+        given: the names of those that the operator has set; they stay as they are.
+
+    Raises:
+        ConfigError: see `server_config`.
+    """
+    memory = _memory(options)
+    plan = MemoryPlan(memory.size)
+    lowered = {
+        name: min(plan.log_bytes, getattr(options, name))
+        for name in ("max_raft_state", "archive_hold")
+        if name not in given
+    }
+    config = server_config(msgspec.structs.replace(options, **lowered))
+    return msgspec.structs.replace(config, memory=memory, settings=plan.fit(config.settings, given))
+
+
+def _memory(options: ServeOptions) -> Memory:
+    if options.memory is None:
+        here = sum(is_loopback(member.peer_address) for member in parse_members(options.members))
+        return find_memory(nodes_on_machine=max(1, here))
+    if options.memory < LEAST_MEMORY_BYTES:
+        raise ConfigError(f"--memory: a node needs at least {LEAST_MEMORY_BYTES // 2**20}MiB")
+    return Memory(options.memory, "--memory")
+
+
+# ---------------------------------------------------------------------- members
+
+
+def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
+    """Returns the members ordered by id; refuses ids and addresses that occur twice."""
+    members = sorted(_read_members(texts), key=lambda member: member.id)
+    repeated_id = _first_repeated(member.id for member in members)
+    if repeated_id is not None:
+        raise ConfigError(f"two members have the id {repeated_id}: give each member its own id")
+    repeated_address = _first_repeated(_addresses(members))
+    if repeated_address is not None:
+        raise ConfigError(
+            f"the address {repeated_address} occurs twice among the members: each member needs its "
+            "own client address and its own peer address"
+        )
+    return tuple(members)
+
+
+def _read_members(texts: Sequence[str]) -> Iterator[Member]:
+    """Parses the members: each text has one member, or several."""
+    before, *parts = _MEMBER_BEGINNING.split(" ".join(texts))
+    if before.strip() or (texts and not parts):
+        raise ConfigError(f"bad member {before.strip()!r}: {_MEMBER_FORM}")
+    for node, rest in zip(parts[::2], parts[1::2], strict=True):
+        text = f"{node}={rest.strip()}"
+        addresses = _read_addresses([rest], f"member {text!r}")
+        if not _is_node_id(node) or len(addresses) != 2:
+            raise ConfigError(f"bad member {text!r}: {_MEMBER_FORM}")
+        yield Member(NodeId(int(node)), *addresses)
+
+
+def _is_node_id(text: str) -> bool:
+    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(MAX_NODE_ID))
+    return is_short_number and 1 <= int(text) <= MAX_NODE_ID
+
+
+def _addresses(members: Sequence[Member]) -> Iterator[str]:
+    for member in members:
+        yield member.peer_address
+        yield member.client_address
+
+
+def _first_repeated(values: Iterator[int] | Iterator[str]) -> int | str | None:
+    seen: set[int | str] = set()
+    for value in values:
+        if value in seen:
+            return value
+        seen.add(value)
+    return None
+
+
+def check_cluster_id(cluster_id: str, where: str) -> None:
+    """Refuses text that cannot be a cluster id.
+
+    Raises:
+        ConfigError: the message names the option, which is `where`.
+    """
+    if not cluster_id.isprintable() or not 1 <= len(cluster_id) <= _MAX_CLUSTER_ID_LENGTH:
+        raise ConfigError(
+            f"bad cluster id {cluster_id!r}: {where} takes 1 to {_MAX_CLUSTER_ID_LENGTH} "
+            "printable characters"
+        )
+
+
+def check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
+    check_cluster_id(cluster_id, "--initialize")
+    if not members:
+        raise ConfigError(
+            "--initialize needs the members of the new cluster: give a --member for each"
+        )
+    for address in _addresses(members):
+        check_own_address(address, "--member")
+    if len(members) > MAX_MEMBERS:
+        raise ConfigError(
+            f"{len(members)} members are too many: a cluster has at most {MAX_MEMBERS}"
+        )
+
+
+# ---------------------------------------------------------------------- addresses
+
+
+def _own_addresses(options: ServeOptions, members: tuple[Member, ...]) -> tuple[str, str]:
+    """Returns this node's client and peer address, by default from its --member."""
+    if not members:
+        if options.client is None or options.peer is None:
+            raise ConfigError(
+                "this node's addresses are missing: give --client and --peer, or a --member for "
+                "each member"
+            )
+        return read_address(options.client, "--client"), read_address(options.peer, "--peer")
+    mine = next((member for member in members if member.id == options.id), None)
+    if mine is None:
+        known = ", ".join(str(member.id) for member in members)
+        raise ConfigError(
+            f"node {options.id} is not among the members ({known}): add a --member for it, or "
+            "correct --id"
+        )
+    for name, given, known in (
+        ("--client", options.client, mine.client_address),
+        ("--peer", options.peer, mine.peer_address),
+    ):
+        if given is not None and read_address(given, name) != known:
+            raise ConfigError(
+                f"{name} {given} contradicts the --member of node {options.id}, which has {known}: "
+                f"correct one of them, or remove {name}"
+            )
+    return mine.client_address, mine.peer_address
+
+
+def _read_addresses(texts: Sequence[str], where: str) -> list[str]:
+    """Parses lists of addresses."""
+    try:
+        return [read_address(address, where) for text in texts for address in split_addresses(text)]
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
+
+
+def read_address(text: str, where: str) -> str:
+    """Returns an address as plain `HOST:PORT`, without the quotes or the scheme that were typed.
+
+    Raises:
+        ConfigError: it is not an address, or no host can have such a name. The message begins with
+            `where`, the option that the address comes from.
+    """
+    try:
+        address = clean_address(text)
+        parse_resolvable_address(address)
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
+    return address
+
+
+def check_own_address(text: str, where: str) -> None:
+    """Refuses an address at which the other members could not reach this node.
+
+    Raises:
+        ConfigError: the message begins with `where`, the option that the address comes from.
+    """
+    try:
+        check_advertised_address(text)
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
+
+
+def _check_listens_apart(client: Sequence[str], peer: Sequence[str]) -> None:
+    """Refuses a port that would serve both clients and other nodes."""
+    for for_clients in map(parse_address, client):
+        for for_peers in map(parse_address, peer):
+            is_same = for_clients.host == for_peers.host
+            includes_other = for_clients.is_wildcard or for_peers.is_wildcard
+            if for_clients.port == for_peers.port and (is_same or includes_other):
+                raise ConfigError(
+                    f"this node cannot listen on port {for_peers.port} for both clients and other "
+                    "nodes: give --listen-client and --listen-peer different ports"
+                )
+
+
+def _public_address(kind: str, own: str, listened: Sequence[str]) -> str:
+    """Returns an option with an address that other machines reach; empty if there is none."""
+    option = f"--listen-{kind}" if listened else f"--{kind}"
+    return next((f"{option} {one}" for one in listened or (own,) if not is_loopback(one)), "")
+
+
+# ---------------------------------------------------------------------- security
+
+
+def _check_exposure(
+    public: str, tls: TlsSettings | None, password: bytes | None, *, is_allowed: bool
+) -> str:
+    """Returns what a public address lacks, if that is allowed; empty if it lacks nothing."""
+    remedies = {}
+    if tls is None:
+        remedies["has no TLS"] = "--tls-dir (see `quorate cert`)"
+    elif tls.mode != "require":
+        remedies["accepts plain text"] = "--tls-mode require"
+    if password is None:
+        remedies["was given no password"] = "--admin-password-file"
+    if not public or not remedies:
+        return ""
+    exposure = (
+        f"{public} is reachable from other machines, and this node {' and '.join(remedies)}: "
+        f"give it {' and '.join(remedies.values())}"
+    )
+    if not is_allowed:
+        raise ConfigError(f"{exposure}, use a loopback address, or allow it with --insecure")
+    return exposure
+
+
+def _tls_settings(options: ServeOptions) -> TlsSettings | None:
+    needed = {
+        "--tls-ca": options.tls_ca,
+        "--tls-cert": options.tls_cert,
+        "--tls-key": options.tls_key,
+    }
+    paths = {**needed, "--tls-dir": options.tls_dir, "--tls-crl": options.tls_crl}
+    for option, path in paths.items():
+        if path is not None:
+            _check_path(option, path)
+    if not any((*paths.values(), options.tls_mode, options.tls_auth_clients)):
+        return None
+    missing = [option for option, path in needed.items() if path is None]
+    if missing and options.tls_dir is None:
+        raise ConfigError(f"TLS needs {' and '.join(missing)} too, or --tls-dir")
+    return TlsSettings(
+        directory=options.tls_dir,
+        ca=options.tls_ca,
+        cert=options.tls_cert,
+        key=options.tls_key,
+        crl=options.tls_crl,
+        mode=options.tls_mode or "require",
+        authenticates_clients=options.tls_auth_clients,
+    )
+
+
+def _check_path(option: str, path: str) -> None:
+    if not path or "\0" in path or "\n" in path:  # not shown: it may be the content of a key's file
+        raise ConfigError(f"{option} takes a path, which is one line and not empty")
+
+
+def _admin_password(options: ServeOptions) -> bytes | None:
+    if options.admin_password_file is not None:
+        _check_path("--admin-password-file", options.admin_password_file)
+        try:
+            return read_password(Path(options.admin_password_file))
+        except ValueError as error:
+            raise ConfigError(f"--admin-password-file: {error}") from error
+    source = ADMIN_PASSWORD_VARIABLE
+    text = os.environ.get(source)
+    if text is None:
+        if options.reset_admin:
+            raise ConfigError(
+                f"--reset-admin needs the new password: give --admin-password-file, or set {source}"
+            )
+        return None
+    password = text.rstrip("\r\n")
+    if not password.strip() or "\n" in password:
+        raise ConfigError(f"{source} has to hold the password: one line that is not empty")
+    return password.encode(errors="surrogateescape")
+
+
+# ---------------------------------------------------------------------- Raft
+
+
+def _raft_settings(options: ServeOptions) -> Settings:
+    if options.heartbeat_ms >= options.election_timeout_ms:
+        raise ConfigError(
+            f"a heartbeat every {options.heartbeat_ms} ms comes too late for an election timeout "
+            f"of {options.election_timeout_ms} ms: make --heartbeat-ms much smaller than "
+            "--election-timeout-ms"
+        )
+    election_timeout_us = options.election_timeout_ms * 1000
+    return Settings(
+        election_timeout_us=election_timeout_us,
+        heartbeat_interval_us=options.heartbeat_ms * 1000,
+        # As in the defaults: an unanswered AppendEntries is repeated well before an election.
+        append_timeout_us=election_timeout_us // 2,
+        spare_delay_us=SPARE_DELAY_US,
+        max_held_bytes=0 if options.archive is None else options.archive_hold,
+    )
+
+
+def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
+    days = options.archive_keep_days
+    if options.archive is None:
+        if days is not None:
+            raise ConfigError("--archive-keep-days is for an archive: give --archive, or remove it")
+        return None
+    try:
+        store = open_store(options.archive)
+    except ValueError as error:
+        raise ConfigError(f"--archive: {error}") from error
+    return ArchiveSettings(
+        store=store,
+        hold_bytes=options.archive_hold,
+        keep_ms=None if days is None else days * 86_400_000,
+    )

@@ -1,0 +1,209 @@
+"""`quorate shell`: sends what people type to a cluster, and shows the replies.
+
+With a terminal it has a prompt and completes commands. Otherwise it reads one command from each
+line, for scripts.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import sys
+from collections.abc import Sequence
+
+import click
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.one_cluster import check_one_cluster
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.shell.connection import Connection
+from quorate.cli.shell.editing import line_editor
+from quorate.cli.shell.help import Help
+from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.session import NoServerError, Session, UnansweredError
+from quorate.cli.shell.shapes import Shapes
+from quorate.cli.shell.text import escape, format_reply, format_text, split_words
+from quorate.client.connection.access import Access
+from quorate.client.core.errors import access_error_of
+from quorate.protocol.replies import ErrorReply
+from quorate.wire.errors import ProtocolError
+
+_answers_text = re.compile(
+    rb"INFO\b|CLIENT (INFO|LIST)\b|LATENCY (DOCTOR|GRAPH)\b|QUORATE\.(METRICS|STATUS)\b",
+    re.IGNORECASE,
+).match
+"""Finds commands that answer a text, which is shown without quotes."""
+_SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
+"""Commands after which a server sends messages until the connection ends."""
+
+
+@click.command()
+@cluster_options
+def shell(servers: tuple[str, ...], access: Access) -> int:
+    """Opens a prompt for commands such as GET greeting.
+
+    `help` lists the commands, Tab completes them, and Ctrl-D ends the shell. Without a terminal,
+    each line of standard input is a command. The exit status is then 1 if a command failed, and 4
+    if the outcome of a write is unknown.
+    """
+    if sys.stdin is None:
+        raise CommandFailure("there are no commands to read: standard input is closed")
+    servers = check_one_cluster(servers, access)
+    with contextlib.closing(Session(servers, access)) as session:
+        try:
+            session.connect()
+        except NoServerError as error:
+            raise CommandFailure(str(error)) from error
+        if sys.stdin.isatty() and sys.stdout.isatty():
+            _Shell(session).run_prompt()
+            return 0
+        return _Shell(session).run_lines()
+
+
+class _Shell:
+    """Executes lines, and prints the replies and what has gone wrong."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._help: Help | None = None
+        self._shapes = Shapes()
+        self._status = 0
+        self._command = b""  # that waits for its reply
+
+    def run_lines(self) -> int:
+        """Executes the lines of standard input, and returns the exit status."""
+        try:
+            for line in sys.stdin.buffer:
+                self._execute(line)
+        except EOFError:
+            pass
+        except NoServerError as error:
+            status = ExitStatus(self._status or ExitStatus.FAILED)
+            raise CommandFailure(str(error), status) from error
+        return self._status
+
+    def run_prompt(self) -> None:
+        """Executes what is typed, until Ctrl-D."""
+        # Ctrl-C is a key of the prompt, also if the parent ignores it, as after `&` in a script.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        read_line = line_editor(self._complete)
+        while True:
+            try:
+                self._command = b""
+                self._execute(os.fsencode(read_line(self._prompt)))
+            except KeyboardInterrupt:
+                print()
+                if self._command:
+                    self._fail(self._session.note_unanswered(self._command))
+            except NoServerError as error:
+                self._fail(error)
+            except EOFError:
+                print()
+                return
+
+    @property
+    def _prompt(self) -> str:
+        session = self._session
+        database = f"[{session.database}]" if session.database else ""
+        transaction = "(transaction)" if session.is_in_transaction else ""
+        return f"{session.server or 'not connected'}{database}{transaction}> "
+
+    def _execute(self, line: bytes) -> None:
+        """Executes one line.
+
+        Raises:
+            EOFError: the line ends the shell.
+            NoServerError: no server can execute it.
+        """
+        try:
+            words = split_words(line)
+        except ValueError as error:
+            self._session.note_unsent()
+            self._fail(error)
+            return
+        match [word.upper() for word in words]:
+            case []:
+                pass
+            case [b"QUIT" | b"EXIT"]:
+                raise EOFError
+            case [b"HELP", *_]:
+                self._show_help(words[1:])
+            case [b"CLIENT", b"REPLY", b"OFF" | b"SKIP"]:
+                self._fail("CLIENT REPLY was not sent: the shell waits for every reply")
+            case [name, *_]:
+                self._call(name, words)
+
+    def _call(self, name: bytes, words: Sequence[bytes]) -> None:
+        server = self._session.server
+        self._command = name
+        try:
+            reply = self._shapes.arrange(words, self._session.execute(words))
+            self._command = b""
+            self._show(reply, is_text=_answers_text(b" ".join(words)) is not None)
+            if name in _SUBSCRIPTIONS and not isinstance(reply, ErrorReply):
+                self._show_messages()
+        except UnansweredError as error:
+            status = ExitStatus.OUTCOME_UNKNOWN if error.may_be_executed else ExitStatus.FAILED
+            self._fail(error, status)
+            self._session.connect()
+        if self._session.server != server:
+            print(f"quorate: connected to {self._session.server}", file=sys.stderr)
+
+    def _show(self, reply: ReceivedReply, *, is_text: bool = False) -> None:
+        lines = format_text(reply) if is_text and isinstance(reply, bytes) else format_reply(reply)
+        print("\n".join(lines), flush=True)
+        parts = reply if isinstance(reply, list) else [reply]
+        for part in parts:
+            if isinstance(part, ErrorReply):
+                is_unknown = part.code == "UNKNOWN"
+                self._note(ExitStatus.OUTCOME_UNKNOWN if is_unknown else ExitStatus.FAILED)
+
+    def _show_messages(self) -> None:
+        """Shows what the server sends, until Ctrl-C."""
+        while True:
+            try:
+                message = self._session.receive()
+            except (OSError, ProtocolError) as error:
+                self._fail(f"no more messages from {self._session.server}: {error}")
+                return
+            self._show(message)
+
+    def _show_help(self, names: Sequence[bytes]) -> None:
+        try:
+            known = self._load_help()
+        except (OSError, ProtocolError) as error:
+            self._fail(f"no help from {self._session.server}: {error}")
+            return
+        if not names:
+            print("\n".join(known.overview()))
+        for name in names:
+            lines = known.describe(escape(name))
+            if lines is None:
+                self._fail(f"there is no command {escape(name)}: `help` lists them")
+            else:
+                print("\n".join(lines))
+
+    def _complete(self, before: Sequence[str], word: str) -> list[str]:
+        try:
+            return self._load_help().complete(before, word)
+        except (OSError, ProtocolError, NoServerError):
+            return []
+
+    def _load_help(self) -> Help:
+        """Asks on a connection of its own, because this one may be in a transaction."""
+        if self._help is None:
+            self._session.connect()
+            with Connection(self._session.server, self._session.access) as connection:
+                docs = connection.call(b"COMMAND", b"DOCS")
+            if access_error_of(docs) is not None:
+                raise PermissionError(str(docs))
+            self._help = Help(docs)
+        return self._help
+
+    def _fail(self, problem: object, status: ExitStatus = ExitStatus.FAILED) -> None:
+        print(f"quorate: error: {problem}", file=sys.stderr)
+        self._note(status)
+
+    def _note(self, status: ExitStatus) -> None:
+        """An unknown outcome weighs more than a failure."""
+        self._status = max(self._status, status)

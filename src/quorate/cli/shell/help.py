@@ -1,0 +1,117 @@
+"""Help on commands and their completion in `quorate shell`, from the reply to `COMMAND DOCS`."""
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Any
+
+import msgspec
+
+from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.text import escape
+from quorate.protocol.replies import SimpleString
+from quorate.wire.errors import ProtocolError
+
+
+class _Argument(msgspec.Struct):
+    """An argument as `COMMAND DOCS` describes it."""
+
+    name: str
+    type: str
+    token: str = ""
+    flags: list[str] = []
+    arguments: list["_Argument"] = []
+
+
+class _Command(msgspec.Struct):
+    summary: str = ""
+    group: str = ""
+    arguments: list[_Argument] = []
+
+
+class Help:
+    """What a server says of its commands.
+
+    Args:
+        docs: the reply to `COMMAND DOCS`.
+
+    Raises:
+        ProtocolError: this is no such reply.
+    """
+
+    def __init__(self, docs: ReceivedReply) -> None:
+        try:
+            described = msgspec.convert(_to_text(docs), dict[str, _Command])
+        except msgspec.ValidationError as error:
+            raise ProtocolError("it does not describe its commands") from error
+        self._commands = {name.upper(): command for name, command in sorted(described.items())}
+
+    def overview(self) -> list[str]:
+        """Returns lines with the names of all commands, by group."""
+        names = sorted(self._commands, key=lambda name: (self._commands[name].group, name))
+        groups = groupby(names, key=lambda name: self._commands[name].group)
+        lines = [f"{group}: {', '.join(members)}" for group, members in groups]
+        return [*lines, "`help COMMAND` shows the arguments of a command."]
+
+    def describe(self, name: str) -> list[str] | None:
+        """Returns lines with the syntax and the summary of a command, or None."""
+        command = self._commands.get(name.upper())
+        if command is None:
+            return None
+        return [" ".join((name.upper(), *map(_syntax, command.arguments))), command.summary]
+
+    def complete(self, before: Sequence[str], word: str) -> list[str]:
+        """Returns what the last word of a line may become.
+
+        Args:
+            before: the words before it.
+            word: its first characters.
+        """
+        candidates = ["HELP", *self._commands]
+        if before and before[0].upper() != "HELP":
+            command = self._commands.get(before[0].upper(), _Command())
+            candidates = list(dict.fromkeys(_tokens(command.arguments)))
+        found = [each for each in candidates if each.startswith(word.upper())]
+        return [each.lower() for each in found] if word.islower() else found
+
+
+def _to_text(reply: ReceivedReply) -> Any:  # noqa: ANN401 - msgspec checks the types
+    match reply:
+        case bytes():
+            return escape(reply)
+        case SimpleString(text):
+            return text
+        case dict():
+            return {_to_text(key): _to_text(value) for key, value in reply.items()}
+        case list():
+            return [_to_text(element) for element in reply]
+        case _:
+            return reply
+
+
+def _syntax(argument: _Argument) -> str:
+    """Returns an argument as the documentation of Redis writes it: `[EX seconds | PERSIST]`."""
+    parts = list(map(_syntax, argument.arguments))
+    match argument.type:
+        case "pure-token":
+            text = argument.token
+        case "oneof":
+            text = " | ".join(parts)
+        case "block":
+            text = " ".join(parts)
+        case _:
+            text = argument.name
+    if argument.token and argument.type != "pure-token":
+        text = f"{argument.token} {text}"
+    is_optional = "optional" in argument.flags
+    if "multiple" in argument.flags:
+        text = f"{text} ..." if is_optional else f"{text} [{text} ...]"
+    if is_optional:
+        return f"[{text}]"
+    return f"<{text}>" if argument.type == "oneof" else text
+
+
+def _tokens(arguments: Sequence[_Argument]) -> Iterator[str]:
+    for argument in arguments:
+        if argument.token:
+            yield argument.token
+        yield from _tokens(argument.arguments)

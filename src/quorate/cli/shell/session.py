@@ -1,0 +1,231 @@
+"""The cluster as `quorate shell` uses it: one connection, and another one when that is lost.
+
+The next connection gets the user and the database that were chosen. A transaction cannot continue
+there: the commands up to `EXEC` are queued as before, and then discarded. Otherwise they would be
+executed one by one.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+
+from quorate.admin.access_advice import with_advice
+from quorate.cli.shell.connection import Connection
+from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.text import escape
+from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.core.cluster_pin import ClusterPin
+from quorate.protocol.replies import ErrorReply, SimpleString
+from quorate.wire.cluster_identity import CLUSTER_QUERIES, parse_identity_reply
+from quorate.wire.errors import ProtocolError
+
+_MAX_ATTEMPTS = 3  # if the connection is lost each time
+_ABOUT_THE_CONNECTION = frozenset({b"AUTH", b"HELLO", b"MULTI", b"SELECT", b"WATCH"})
+"""They change no data. Without their effect, the commands after them would do something else."""
+_ABORTED = ErrorReply("EXECABORT", "Transaction discarded because of previous errors.")
+_LOGIN_IN_TRANSACTION = ErrorReply("ERR", "the shell sends no login inside a transaction")
+
+
+class NoServerError(Exception):
+    """No server can execute the command, and nothing was changed. The text has the reasons."""
+
+
+class UnansweredError(Exception):
+    """A command got no reply; the text says what became of it.
+
+    Attributes:
+        may_be_executed: whether the command may have changed something.
+    """
+
+    def __init__(self, message: str, *, may_be_executed: bool) -> None:
+        super().__init__(message)
+        self.may_be_executed = may_be_executed
+
+
+class Session:
+    """Executes commands on one of the servers.
+
+    Args:
+        servers: `HOST:PORT` each.
+        access: TLS and the first login.
+
+    Attributes:
+        access: TLS and the last login that has succeeded.
+        server: the one in use; empty if none can be reached.
+        database: the one that was chosen last.
+        is_in_transaction: whether commands are queued for `EXEC`.
+    """
+
+    def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
+        self.access = access
+        self._servers = deque(servers)
+        self._pin = ClusterPin()
+        self._connection: Connection | None = None
+        self._repeatable = _ABOUT_THE_CONNECTION
+        self._has_watched = False
+        self._must_discard = False
+        self.server = ""
+        self.database = 0
+        self.is_in_transaction = False
+
+    def execute(self, words: Sequence[bytes]) -> ReceivedReply:
+        """Sends a command and returns its reply. Only a command that changes no data is repeated.
+
+        Raises:
+            NoServerError: no server can be reached, or none answers.
+            UnansweredError: the connection was lost.
+        """
+        name = words[0].upper()
+        login = self._login_in(words)
+        if login is not None and self.is_in_transaction:
+            self.note_unsent()
+            return _LOGIN_IN_TRANSACTION
+        for _ in range(_MAX_ATTEMPTS):
+            connection = self.connect(login)  # the last password may no longer be valid
+            if name == b"EXEC" and self.is_in_transaction and self._must_discard:
+                self.execute([b"DISCARD"])
+                return _ABORTED
+            try:
+                reply = connection.call(*words)
+            except (OSError, ProtocolError) as error:
+                self._servers.rotate(-1)
+                if name not in self._repeatable or self.is_in_transaction:
+                    raise self.note_unanswered(name) from error
+            else:
+                self._follow(name, words, reply)
+                if login is not None and not isinstance(reply, ErrorReply):
+                    self.access = login
+                    if connection.needs_login:
+                        connection.close()  # the next one is prepared as this user
+                return reply
+        raise NoServerError(f"no server answers {escape(name)}: each ends the connection")
+
+    def _login_in(self, words: Sequence[bytes]) -> Access | None:
+        """Returns the access that a command asks for; None if it is no login."""
+        match [word.upper() for word in words]:
+            case [b"AUTH", _]:
+                return Access(None, words[1], self.access.tls)
+            case [b"AUTH", _, _] | [b"HELLO", _, b"SETNAME", _, b"AUTH", _, _]:
+                return Access(words[-2], words[-1], self.access.tls)
+            case [b"HELLO", _, b"AUTH", _, _, *_]:
+                return Access(words[3], words[4], self.access.tls)
+        return None
+
+    def receive(self) -> ReceivedReply:
+        """Waits for a message on the connection that has just executed a command.
+
+        Raises:
+            OSError: the connection is lost.
+            ProtocolError: the message is malformed.
+        """
+        assert self._connection is not None
+        return self._connection.receive()
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+
+    def note_unsent(self) -> None:
+        """Notes that a command was not sent, so an open transaction would be incomplete."""
+        self._must_discard |= self.is_in_transaction
+
+    def note_unanswered(self, name: bytes) -> UnansweredError:
+        """Notes that a command got no reply; returns the error that says what became of it."""
+        no_reply = f"no reply to {escape(name)} from {self.server}"
+        if self.is_in_transaction and name != b"EXEC":
+            outcome, may_be_executed = "the transaction will not be executed", False
+        elif name in self._repeatable:
+            outcome, may_be_executed = "try again", False
+        else:
+            outcome = "the outcome is unknown, it was executed once or not at all"
+            may_be_executed = True
+        if name in {b"EXEC", b"DISCARD"}:
+            self._end_transaction()
+        return UnansweredError(f"{no_reply}: {outcome}", may_be_executed=may_be_executed)
+
+    def connect(self, login: Access | None = None) -> Connection:
+        """Returns the connection, or a new one if the server has ended it.
+
+        Args:
+            login: replaces `access` if a new connection is made.
+
+        Raises:
+            NoServerError: all servers have been tried.
+        """
+        if self._connection is not None:
+            if self._connection.is_open:
+                return self._connection
+            self._connection.close()
+            self._connection = None
+            self._must_discard |= self.is_in_transaction or self._has_watched
+        failures = []
+        for _ in range(len(self._servers)):
+            server = self._servers[0]
+            try:
+                self._connection = self._prepared_connection(server, login or self.access)
+            except (OSError, ProtocolError) as error:
+                reason = tls_problem(error) or getattr(error, "strerror", None) or str(error)
+                failures.append(f"{server}: {reason}")
+                self._servers.rotate(-1)
+            else:
+                self.server = server
+                self.access = login or self.access
+                return self._connection
+        self.server = ""
+        raise NoServerError(with_advice(f"no server can be reached: {'; '.join(failures)}"))
+
+    def _prepared_connection(self, server: str, access: Access) -> Connection:
+        """Connects, and restores what was chosen on the last connection."""
+        connection = Connection(server, access)
+        self._check_cluster(connection)
+        descriptions = connection.call(b"COMMAND")
+        if isinstance(descriptions, list):
+            self._repeatable = _ABOUT_THE_CONNECTION.union(_names_of_reads(descriptions))
+        if self.database:
+            connection.require(b"SELECT", b"%d" % self.database)
+        if self.is_in_transaction:
+            connection.require(b"MULTI")
+        return connection
+
+    def _check_cluster(self, connection: Connection) -> None:
+        """Closes a connection to another cluster than before, and raises `PermissionError`."""
+        replies = map(connection.call, () if connection.needs_login else CLUSTER_QUERIES)
+        answer = parse_identity_reply(
+            next((r for r in replies if not isinstance(r, ErrorReply)), None)
+        )
+        if answer is not None and not self._pin.admits(answer.cluster):
+            connection.close()
+            raise PermissionError(
+                f"it belongs to cluster {answer.cluster}, and this shell has used cluster "
+                f"{self._pin.cluster}: start another shell if you mean that cluster"
+            )
+
+    def _follow(self, name: bytes, words: Sequence[bytes], reply: ReceivedReply) -> None:
+        """Notes what a command has changed for those after it."""
+        if isinstance(reply, ErrorReply) and reply.code != "EXECABORT":
+            return
+        match name:
+            case b"SELECT":
+                self.database = int(words[1])
+            case b"MULTI":
+                self.is_in_transaction = True
+            case b"WATCH":
+                self._has_watched = True
+            case b"UNWATCH" if not self.is_in_transaction:
+                self._has_watched = self._must_discard = False
+            case b"EXEC" | b"DISCARD":
+                self._end_transaction()
+            case b"RESET":
+                self._end_transaction()
+                self.database = 0
+                self.access = Access(tls=self.access.tls)
+
+    def _end_transaction(self) -> None:
+        self.is_in_transaction = self._has_watched = self._must_discard = False
+
+
+def _names_of_reads(descriptions: list[ReceivedReply]) -> Iterator[bytes]:
+    """Finds the commands that only read data in the reply to `COMMAND`."""
+    for description in descriptions:
+        match description:
+            case [bytes(name), _, list(flags), *_] if SimpleString("readonly") in flags:
+                yield name.upper()

@@ -1,0 +1,1 @@
+"""`quorate import` and `quorate export`."""

@@ -1,0 +1,57 @@
+"""Where the records of `quorate export` come from. Everything here raises `CommandFailure`."""
+
+import contextlib
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from quorate.admin.errors import CommandFailure
+from quorate.archive.date_search import read_head
+from quorate.archive.errors import reading
+from quorate.archive.points_in_time import Moment
+from quorate.cli.backups.download import download_backup
+from quorate.cli.backups.sources import (
+    BackupSource,
+    open_source,
+    replay_source,
+    warn_of_future_date,
+)
+from quorate.client.connection.access import Access
+from quorate.storage.snapshot_file import read_sections
+from quorate.transfer.records import Record, SourceError
+from quorate.transfer.snapshot import records_of
+
+
+@contextlib.contextmanager
+def records_of_cluster(
+    servers: Sequence[str], access: Access, *, timeout_s: float
+) -> Iterator[Iterator[Record]]:
+    """Takes a backup into a private file, and gives its records."""
+    with contextlib.ExitStack() as stack:
+        # The file loses its name once it is open, so that not even a kill leaves it behind.
+        with tempfile.TemporaryDirectory(prefix="quorate-export-") as folder:
+            path = Path(folder) / "backup.tar"
+            download_backup(servers, access, path, timeout_s=timeout_s)
+            records = stack.enter_context(records_of_source(str(path), None))
+        yield records
+
+
+@contextlib.contextmanager
+def records_of_source(source: str, moment: Moment | None) -> Iterator[Iterator[Record]]:
+    """Gives the records of a backup, or of a moment in an archive or a data directory."""
+    with open_source(source) as opened:
+        if isinstance(opened, BackupSource) and moment is None:
+            head = read_head(opened.snapshot, opened.snapshot_location)
+            warn_of_future_date(head.time_ms + head.calendar.offset_ms)
+            sections = _sections(opened)  # without the whole state in memory
+        else:
+            sections = replay_source(opened, moment).state.snapshot()
+        try:
+            yield records_of(sections)
+        except SourceError as error:
+            raise CommandFailure(f"{source}: {error}") from error
+
+
+def _sections(backup: BackupSource) -> Iterator[bytes]:
+    with reading(backup.snapshot_location):
+        yield from read_sections(backup.snapshot, backup.snapshot_location)

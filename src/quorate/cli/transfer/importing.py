@@ -1,0 +1,254 @@
+"""`quorate import`: moves the data of a Redis, a Valkey or a file into a cluster."""
+
+import contextlib
+import os
+import stat
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from quorate.admin.access_advice import with_advice
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.one_cluster import check_one_cluster
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.parameters import Directory, Seconds, Size
+from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
+from quorate.cli.transfer.import_console import ImportConsole
+from quorate.cli.transfer.import_source import Server, parse_source
+from quorate.client.connection.access import Access, client_context, read_password
+from quorate.runtime.files.system_errors import cause_of
+from quorate.tools.importing.clocks import check_date, warn_if_own_clock_differs
+from quorate.tools.importing.files import FileImport
+from quorate.tools.importing.live import LiveImport
+from quorate.tools.importing.reports import (
+    ImportFailedError,
+    Omissions,
+    OutdatedFilesError,
+    counted,
+)
+from quorate.tools.importing.source import Source
+from quorate.tools.importing.switch import SwitchPlan
+from quorate.tools.importing.target import ClusterLostError, Target
+from quorate.transfer.records import SourceError
+
+SWITCH_INTERVAL_S = 0.0005
+"""How soon Python lets another thread run. The one that reads the source has to wait that long
+for each record of TLS, of 16 KiB."""
+
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@click.command("import")
+@click.argument("source")
+@cluster_options
+@click.option(
+    "--replace", is_flag=True, help="Accept a cluster with keys, and replace those of equal names."
+)
+@click.option(
+    "--skip-unsupported",
+    is_flag=True,
+    help="Name and skip what the cluster cannot take, such as streams, instead of ending.",
+)
+@click.option(
+    "--single-file",
+    is_flag=True,
+    help="Import only this file, even if it is one of several append-only files.",
+)
+@click.option("--source-user", metavar="NAME", help="The user of the source.")
+@click.option(
+    "--source-password-file",
+    type=_FILE,
+    help=f"A file with the password of the source. Or set {SOURCE_PASSWORD_VARIABLE}.",
+)
+@click.option("--source-ca", type=_FILE, help="The authorities to trust for the source.")
+@click.option("--source-cert", type=_FILE, help="A certificate, if the source asks for one.")
+@click.option("--source-key", type=_FILE, help="The private key of --source-cert.")
+@click.option(
+    "--switch", is_flag=True, help="Switch when caught up, without waiting for Enter or SIGUSR1."
+)
+@click.option(
+    "--pause-source",
+    type=Seconds(1, 86_400),
+    help="At the switch, pause the writes of the source for this long (CLIENT PAUSE).",
+)
+@click.option("--compare", is_flag=True, help="At the switch, compare all keys of both sides.")
+@click.option(
+    "--spool-dir",
+    type=Directory(),
+    help="Where the snapshot, changes and deadlines wait; by default the temporary folder.",
+)
+@click.option(
+    "--spool-limit",
+    type=Size(unbounded=sys.maxsize),
+    default="16GiB",
+    show_default=True,
+    help="The largest snapshot, and the most changes that may wait.",
+)
+def import_(
+    source: str,
+    servers: tuple[str, ...],
+    access: Access,
+    *,
+    replace: bool,
+    skip_unsupported: bool,
+    single_file: bool,
+    **of_server: Any,  # noqa: ANN401 - the options for a running source
+) -> None:
+    """Move the data of a Redis, a Valkey or a file into a cluster.
+
+    SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
+    files, an .rdb file, a file of `quorate export`, or - for standard input. A running source goes
+    on serving: its changes are followed until the switch.
+    """
+    try:
+        server = parse_source(source)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="SOURCE") from None
+    if single_file and (server is not None or os.path.isdir(source)):  # noqa: PTH112 - never raises
+        raise click.UsageError("--single-file needs a file as SOURCE")
+    name = "standard input" if source == "-" else source if server is None else server.address
+    console = ImportConsole(is_live=server is not None)
+    omissions = Omissions(console, are_allowed=skip_unsupported)
+    check_one_cluster(servers, access)
+    target = Target(servers, access)
+    live = None
+    with contextlib.ExitStack() as stack:
+        stack.callback(target.close)
+        stack.callback(console.erase_progress)
+        try:
+            if server is None:
+                directory = of_server.pop("spool_dir")
+                _refuse_options(list(of_server))
+                _check_readable(source)
+                _check_cluster(target, console, replace=replace)
+                warn_if_own_clock_differs(target, console)
+                files = FileImport(
+                    target, omissions, console, directory, replaces=replace, is_single=single_file
+                )
+                if source == "-":
+                    files.of_stream(sys.stdin.buffer)
+                else:
+                    files.of_path(Path(source))
+            else:
+                redis = stack.enter_context(contextlib.closing(_source_of(server, of_server)))
+                redis.connect()
+                _check_cluster(target, console, replace=replace)
+                live = _live_import(redis, target, omissions, console, of_server, replace=replace)
+                live.run()
+                console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
+        except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
+            state = _state(error, target, live, replace=replace)
+            status = (
+                ExitStatus.INTERRUPTED
+                if isinstance(error, KeyboardInterrupt)
+                else ExitStatus.FAILED
+            )
+            raise CommandFailure(f"{_reason(error, name)}. {state}", status) from None
+    if omissions.count:
+        console.say(f"skipped: {omissions.count:,}, each named in a warning")
+
+
+def _refuse_options(names: list[str]) -> None:
+    context = click.get_current_context()
+    for name in names:
+        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            option = f"--{name.replace('_', '-')}"
+            raise click.UsageError(f"{option} is for a running source, and SOURCE is a file")
+
+
+def _check_readable(path: str) -> None:
+    if path == "-":
+        if sys.stdin is None or sys.stdin.isatty():
+            raise click.UsageError("SOURCE is -, but nothing is piped into standard input")
+        return
+    try:
+        if stat.S_ISREG(Path(path).stat().st_mode):  # a named pipe can be opened only once
+            Path(path).open("rb").close()
+    except OSError as error:
+        raise CommandFailure(
+            f"cannot read {path}: {cause_of(error)}. Give a file, or redis://HOST:PORT",
+            ExitStatus.USAGE,
+        ) from None
+
+
+def _source_of(server: Server, options: dict[str, Any]) -> Source:
+    files = [options[f"source_{name}"] for name in ("ca", "cert", "key")]
+    password_file = options["source_password_file"]
+    try:
+        context = client_context(*files) if server.has_tls or any(files) else None
+        password = None if password_file is None else read_password(password_file)
+    except ValueError as error:
+        raise CommandFailure(str(error), ExitStatus.USAGE) from None
+    secret = password or os.environ.get(SOURCE_PASSWORD_VARIABLE) or None
+    return Source(server.address, Access(options["source_user"] or server.user, secret, context))
+
+
+def _check_cluster(target: Target, console: ImportConsole, *, replace: bool) -> None:
+    target.connect()
+    check_date(target, console)
+    if not replace and (keys := target.count_keys()):
+        raise ImportFailedError(
+            f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give --replace to "
+            "replace keys of equal names and keep the others"
+        )
+
+
+def _live_import(
+    source: Source,
+    target: Target,
+    omissions: Omissions,
+    console: ImportConsole,
+    options: dict[str, Any],
+    *,
+    replace: bool,
+) -> LiveImport:
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    plan = SwitchPlan(
+        options["switch"], options["pause_source"], options["compare"], console.how_to_ask
+    )
+    return LiveImport(
+        source,
+        target,
+        plan,
+        omissions,
+        console,
+        directory=options["spool_dir"] or Path(tempfile.gettempdir()),
+        spool_limit=options["spool_limit"],
+        replaces=replace,
+    )
+
+
+def _reason(error: BaseException, name: str) -> str:
+    match error:
+        case KeyboardInterrupt():
+            return "interrupted"
+        case ClusterLostError():
+            return with_advice(error).rstrip(".")
+        case SourceError():
+            return f"cannot import {name}: {error}"
+        case OSError():
+            return f"cannot import {name}: {cause_of(error)}"
+        case _:
+            return str(error)
+
+
+def _state(error: BaseException, target: Target, live: LiveImport | None, *, replace: bool) -> str:
+    """Says what an import that has failed leaves behind, and how to begin again."""
+    if not target.has_written:
+        return "Nothing was written"
+    if live is None and not isinstance(error, OutdatedFilesError):
+        return (
+            "The cluster has a part of the data, and its last key may be incomplete: run the "
+            "import again with --replace"
+        )
+    held = ", and keys that should expire soon do not" if live and live.holds_deadlines else ""
+    again = (
+        "run the import again; keys that the source has deleted meanwhile then stay"
+        if replace
+        else "run FLUSHALL and FUNCTION FLUSH on the cluster, and the import again"
+    )
+    return f"The cluster has incomplete or outdated data{held}. Go on using the source; {again}"

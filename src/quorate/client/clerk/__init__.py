@@ -1,0 +1,1 @@
+"""`Clerk` and `AsyncClerk`, with their transactions and the handles of collections."""

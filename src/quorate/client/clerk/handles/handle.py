@@ -1,0 +1,46 @@
+"""What the handles of all collections share."""
+
+from collections.abc import Mapping, Sequence
+from typing import ClassVar, Generic, TypeAlias, TypeVar
+
+from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.core.clerk.arguments import encode
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.replies import Convert
+
+Result = TypeVar("Result")
+Value = TypeVar("Value")
+
+ByName: TypeAlias = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes | str, Value]
+"""A `dict[str, ...]` is no `Mapping[bytes | str, ...]` for a type checker."""
+
+
+class Handle(Generic[Mode_co]):
+    """Names a collection on the servers, and holds none of its data.
+
+    A missing key counts as an empty collection.
+
+    Attributes:
+        key: of the collection.
+        mode: executes the operations.
+    """
+
+    _type_name: ClassVar[bytes]
+
+    def __init__(self, key: bytes | str, mode: Mode_co) -> None:
+        self.key = encode("key", key)
+        self.mode = mode
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r}>"
+
+    def _command(
+        self,
+        convert: Convert[Result],
+        name: bytes,
+        *arguments: bytes,
+        others: Sequence[bytes | str] = (),
+    ) -> Operation[Result]:
+        """Returns `name key others... arguments...` as a read; `Write` makes it a write."""
+        keys = (self.key, *[encode("key", other) for other in others])
+        return Operation((name, *keys, *arguments), False, convert, keys, self._type_name)

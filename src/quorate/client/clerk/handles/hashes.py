@@ -1,0 +1,119 @@
+"""The calls on a hash."""
+
+from quorate.client.clerk.handles.handle import ByName, Handle
+from quorate.client.clerk.handles.methods import Read, Scan, Write
+from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.core.clerk.arguments import (
+    encode,
+    encode_all,
+    encode_float,
+    encode_integer,
+    encode_ttl,
+)
+from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
+from quorate.client.core.clerk.replies import (
+    double,
+    each,
+    integer,
+    is_positive,
+    pairs,
+    seconds_left,
+    single,
+    strings,
+    value_or_none,
+)
+
+
+class HashHandle(Handle[Mode_co]):
+    """Values by the names of their fields. Each field may expire by itself."""
+
+    _type_name = b"hash"
+
+    @Write
+    def put(self, field: bytes | str, value: bytes | str) -> Operation[bool]:
+        """Sets a field, which then does not expire; returns whether it is new."""
+        return self._command(is_positive, b"HSET", encode("field", field), encode("value", value))
+
+    @Write
+    def put_if_missing(self, field: bytes | str, value: bytes | str) -> Operation[bool]:
+        """Sets a field unless it exists; returns whether it was set."""
+        return self._command(is_positive, b"HSETNX", encode("field", field), encode("value", value))
+
+    @Write
+    def update(self, values: ByName[bytes | str]) -> Operation[int]:
+        """Does as `put` for several fields; returns the number of new ones."""
+        words = []
+        for field, value in zip(encode_all("field", values), values.values(), strict=True):
+            words += [field, encode("value", value)]
+        return self._command(integer, b"HSET", *words)
+
+    @Write
+    def increment(self, field: bytes | str, by: int = 1) -> Operation[int]:
+        """Adds `by` to the integer in a field, which begins with 0; returns the sum."""
+        return self._command(integer, b"HINCRBY", encode("field", field), encode_integer("by", by))
+
+    @Write
+    def increment_float(self, field: bytes | str, by: float) -> Operation[float]:
+        """Does as `increment` for numbers with a fraction."""
+        return self._command(
+            double, b"HINCRBYFLOAT", encode("field", field), encode_float("by", by)
+        )
+
+    @Write
+    def remove(self, *fields: bytes | str) -> Operation[int]:
+        """Removes fields; returns how many of them existed."""
+        return self._command(integer, b"HDEL", *encode_all("field", fields))
+
+    @Write
+    def expire(self, field: bytes | str, ttl: float | None) -> Operation[bool]:
+        """Lets a field expire after `ttl` seconds; returns whether it exists.
+
+        With None, the field does not expire any more, and the result is whether it would have.
+        """
+        if ttl is None:
+            return self._command(single(is_positive), b"HPERSIST", *_one_field(field))
+        return self._command(single(is_positive), b"HPEXPIRE", encode_ttl(ttl), *_one_field(field))
+
+    @Read
+    def time_to_live(self, field: bytes | str) -> Operation[float | None]:
+        """Returns in how many seconds a field expires: None for never, 0.0 if it is missing."""
+        return self._command(single(seconds_left), b"HPTTL", *_one_field(field))
+
+    @Read
+    def get(self, field: bytes | str) -> Operation[bytes | None]:
+        """Returns the value of a field, or None."""
+        return self._command(value_or_none, b"HGET", encode("field", field))
+
+    @Read
+    def get_many(self, *fields: bytes | str) -> Operation[list[bytes | None]]:
+        """Returns the value of each field, or None in its place."""
+        return self._command(each(value_or_none), b"HMGET", *encode_all("field", fields))
+
+    @Read
+    def get_all(self) -> Operation[dict[bytes, bytes]]:
+        """Returns all fields with their values."""
+        return self._command(lambda reply: dict(pairs(reply)), b"HGETALL")
+
+    @Read
+    def fields(self) -> Operation[list[bytes]]:
+        """Returns the names of all fields."""
+        return self._command(strings, b"HKEYS")
+
+    @Read
+    def contains(self, field: bytes | str) -> Operation[bool]:
+        """Returns whether a field exists."""
+        return self._command(is_positive, b"HEXISTS", encode("field", field))
+
+    @Read
+    def length(self) -> Operation[int]:
+        """Returns the number of fields."""
+        return self._command(integer, b"HLEN")
+
+    @Scan
+    def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[tuple[bytes, bytes]]]:
+        """Yields each field that begins with `prefix` with its value, in no particular order."""
+        return in_steps(self._command(pairs, b"HSCAN"), prefix)
+
+
+def _one_field(field: bytes | str) -> tuple[bytes, ...]:
+    return b"FIELDS", b"1", encode("field", field)

@@ -1,0 +1,29 @@
+"""The calls on a count of distinct values."""
+
+from quorate.client.clerk.handles.handle import Handle
+from quorate.client.clerk.handles.methods import Read, Write
+from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.core.clerk.arguments import encode_all
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.replies import check_ok, integer, is_positive
+
+
+class DistinctHandle(Handle[Mode_co]):
+    """Counts distinct values in 12 KiB, with a standard error of 0.81% (HyperLogLog)."""
+
+    _type_name = b"string"
+
+    @Write
+    def add(self, *values: bytes | str) -> Operation[bool]:
+        """Counts values; returns whether the estimate may have changed."""
+        return self._command(is_positive, b"PFADD", *encode_all("value", values))
+
+    @Write
+    def merge(self, *keys: bytes | str) -> Operation[None]:
+        """Adds all values that were counted in `keys`."""
+        return self._command(check_ok, b"PFMERGE", others=keys)
+
+    @Read
+    def estimate(self, *keys: bytes | str) -> Operation[int]:
+        """Returns about how many distinct values were counted, here and in `keys` together."""
+        return self._command(integer, b"PFCOUNT", others=keys)

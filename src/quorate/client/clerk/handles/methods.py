@@ -1,0 +1,99 @@
+"""Decorators that turn a method which builds an operation into one which executes it.
+
+They are descriptors, because the overloads of `__get__` can choose a result type by the mode of the
+handle. The arguments keep their names and types.
+"""
+
+import functools
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from types import MethodType
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+
+import msgspec
+
+from quorate.client.clerk.handles.handle import Handle
+from quorate.client.clerk.handles.modes import (
+    Async,
+    Blocking,
+    InAsyncTransaction,
+    InTransaction,
+    Mode,
+)
+from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.clerk.pending import Pending
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+
+
+class _Method(Generic[Arguments, Result]):
+    def __init__(self, build: Callable[Concatenate[Any, Arguments], Operation[Result]]) -> None:
+        @functools.wraps(build)
+        def call(
+            handle: Handle[Mode], /, *args: Arguments.args, **kwargs: Arguments.kwargs
+        ) -> object:
+            return self._execute(handle.mode, build(handle, *args, **kwargs))
+
+        self._call = call
+
+    def _bind(self, handle: Handle[Mode] | None) -> object:
+        return self._call if handle is None else MethodType(self._call, handle)
+
+    def _execute(self, mode: Mode, operation: Operation[Result]) -> object:
+        raise NotImplementedError
+
+
+class Read(_Method[Arguments, Result]):
+    """A method that changes nothing."""
+
+    @overload
+    def __get__(
+        self, handle: Handle[Blocking | InTransaction], owner: type
+    ) -> Callable[Arguments, Result]: ...
+    @overload
+    def __get__(
+        self, handle: Handle[Async | InAsyncTransaction], owner: type
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result]]: ...
+    def __get__(self, handle: Handle[Mode] | None, owner: type) -> object:
+        return self._bind(handle)
+
+    def _execute(self, mode: Mode, operation: Operation[Result]) -> object:
+        return mode.read(operation)
+
+
+class Write(_Method[Arguments, Result]):
+    """A method that is executed at most once."""
+
+    @overload
+    def __get__(self, handle: Handle[Blocking], owner: type) -> Callable[Arguments, Result]: ...
+    @overload
+    def __get__(
+        self, handle: Handle[Async], owner: type
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result]]: ...
+    @overload
+    def __get__(
+        self, handle: Handle[InTransaction | InAsyncTransaction], owner: type
+    ) -> Callable[Arguments, Pending[Result]]: ...
+    def __get__(self, handle: Handle[Mode] | None, owner: type) -> object:
+        return self._bind(handle)
+
+    def _execute(self, mode: Mode, operation: Operation[Result]) -> object:
+        return mode.write(msgspec.structs.replace(operation, is_write=True))
+
+
+class Scan(_Method[Arguments, ScanStep[Result]]):
+    """A method that yields the items of several reads."""
+
+    @overload
+    def __get__(
+        self, handle: Handle[Blocking | InTransaction], owner: type
+    ) -> Callable[Arguments, Iterator[Result]]: ...
+    @overload
+    def __get__(
+        self, handle: Handle[Async | InAsyncTransaction], owner: type
+    ) -> Callable[Arguments, AsyncIterator[Result]]: ...
+    def __get__(self, handle: Handle[Mode] | None, owner: type) -> object:
+        return self._bind(handle)
+
+    def _execute(self, mode: Mode, operation: Operation[ScanStep[Result]]) -> object:
+        return mode.scan(operation)

@@ -1,0 +1,105 @@
+"""The four ways to execute the operations of a handle."""
+
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from typing import Protocol, TypeVar
+
+from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.clerk.pending import Pending
+from quorate.client.core.clerk.transactions import TransactionRun, read_types
+
+Result = TypeVar("Result")
+
+
+class Execute(Protocol):
+    """Executes an operation through a `Clerk`, within a time that is already chosen."""
+
+    def __call__(self, operation: Operation[Result], /) -> Result: ...
+
+
+class AsyncExecute(Protocol):
+    """Executes an operation through an `AsyncClerk`, within a time that is already chosen."""
+
+    def __call__(self, operation: Operation[Result], /) -> Awaitable[Result]: ...
+
+
+class BlockingReads:
+    """The base of the modes in which a read returns its result."""
+
+    def __init__(self, execute: Execute) -> None:
+        self._execute = execute
+
+    def read(self, operation: Operation[Result]) -> Result:
+        return self._execute(operation)
+
+    def scan(self, step: Operation[ScanStep[Result]] | None) -> Iterator[Result]:
+        while step is not None:
+            found = self.read(step)
+            yield from found.items
+            step = found.following
+
+
+class AsyncReads:
+    """The base of the modes in which a read is awaited."""
+
+    def __init__(self, execute: AsyncExecute) -> None:
+        self._execute = execute
+
+    async def read(self, operation: Operation[Result]) -> Result:
+        return await self._execute(operation)
+
+    async def scan(self, step: Operation[ScanStep[Result]] | None) -> AsyncIterator[Result]:
+        while step is not None:
+            found = await self.read(step)
+            for item in found.items:
+                yield item
+            step = found.following
+
+
+class Blocking(BlockingReads):
+    """The mode of a `Clerk`: methods return their results."""
+
+    def write(self, operation: Operation[Result]) -> Result:
+        return self._execute(operation)
+
+
+class Async(AsyncReads):
+    """The mode of an `AsyncClerk`: methods are awaited."""
+
+    async def write(self, operation: Operation[Result]) -> Result:
+        return await self._execute(operation)
+
+
+class InTransaction(BlockingReads):
+    """The mode of a `Transaction`: reads watch their keys, and writes return a `Pending`."""
+
+    def __init__(self, run: TransactionRun, execute: Execute) -> None:
+        super().__init__(execute)
+        self._run = run
+
+    def read(self, operation: Operation[Result]) -> Result:
+        if keys := self._run.keys_to_watch(operation):
+            self._run.watch(self._execute(read_types(keys)))
+        return self._execute(operation)
+
+    def write(self, operation: Operation[Result]) -> Pending[Result]:
+        return self._run.change(operation)
+
+
+class InAsyncTransaction(AsyncReads):
+    """The mode of an `AsyncTransaction`: reads are awaited, and writes return a `Pending`."""
+
+    def __init__(self, run: TransactionRun, execute: AsyncExecute) -> None:
+        super().__init__(execute)
+        self._run = run
+
+    async def read(self, operation: Operation[Result]) -> Result:
+        if keys := self._run.keys_to_watch(operation):
+            self._run.watch(await self._execute(read_types(keys)))
+        return await self._execute(operation)
+
+    def write(self, operation: Operation[Result]) -> Pending[Result]:
+        return self._run.change(operation)
+
+
+Mode = Blocking | Async | InTransaction | InAsyncTransaction
+Mode_co = TypeVar("Mode_co", bound=Mode, covariant=True)

@@ -1,0 +1,169 @@
+"""The calls on a sorted set."""
+
+import math
+from typing import Literal, NamedTuple
+
+from quorate.client.clerk.handles.handle import ByName, Handle
+from quorate.client.clerk.handles.methods import Read, Scan, Write
+from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.core.clerk.arguments import (
+    encode,
+    encode_all,
+    encode_count,
+    encode_float,
+    encode_slice,
+)
+from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
+from quorate.client.core.clerk.replies import (
+    double,
+    integer,
+    is_positive,
+    optional,
+    pairs,
+)
+from quorate.wire.resp_client import ReceivedReply
+
+Condition = Literal["missing", "exists", "higher", "lower"]
+_CONDITIONS = {"missing": b"NX", "exists": b"XX", "higher": b"GT", "lower": b"LT"}
+
+
+class Scored(NamedTuple):
+    """A member of a sorted set."""
+
+    member: bytes
+    score: float
+
+
+class SortedSetHandle(Handle[Mode_co]):
+    """Distinct members in the order of their scores, lowest first, and then of their bytes."""
+
+    _type_name = b"zset"
+
+    @Write
+    def put(
+        self, member: bytes | str, score: float, *, only_if: Condition | None = None
+    ) -> Operation[bool]:
+        """Sets the score of a member; returns whether that has added or changed it.
+
+        `only_if` is about the member ("missing", "exists") or the new score ("higher", "lower").
+        The last two also add a missing member.
+        """
+        return self._command(is_positive, b"ZADD", *_scores({member: score}, only_if))
+
+    @Write
+    def update(self, scores: ByName[float], *, only_if: Condition | None = None) -> Operation[int]:
+        """Does as `put` for several members; returns how many were added or changed."""
+        return self._command(integer, b"ZADD", *_scores(scores, only_if))
+
+    @Write
+    def increment(self, member: bytes | str, by: float = 1) -> Operation[float]:
+        """Adds `by` to a score, which begins with 0; returns the sum."""
+        return self._command(double, b"ZINCRBY", encode_float("by", by), encode("member", member))
+
+    @Write
+    def pop_lowest(self) -> Operation[Scored | None]:
+        """Removes and returns the first member; None if the set is empty."""
+        return self._command(_first, b"ZPOPMIN")
+
+    @Write
+    def pop_highest(self) -> Operation[Scored | None]:
+        """Removes and returns the last member; None if the set is empty."""
+        return self._command(_first, b"ZPOPMAX")
+
+    @Write
+    def pop_many(self, count: int, *, reverse: bool = False) -> Operation[list[Scored]]:
+        """Removes and returns up to `count` members: the lowest, or with `reverse` the highest."""
+        return self._command(
+            _scored, b"ZPOPMAX" if reverse else b"ZPOPMIN", encode_count("count", count)
+        )
+
+    @Write
+    def remove_slice(self, start: int, stop: int | None = None) -> Operation[int]:
+        """Removes the members with the ranks `[start:stop]`; returns their number."""
+        return self._command(integer, b"ZREMRANGEBYRANK", *encode_slice(start, stop))
+
+    @Write
+    def remove_between(self, low: float, high: float) -> Operation[int]:
+        """Removes the members with `low <= score <= high`; returns their number."""
+        return self._command(integer, b"ZREMRANGEBYSCORE", *_bounds(low, high))
+
+    @Write
+    def remove(self, *members: bytes | str) -> Operation[int]:
+        """Removes members; returns how many of them existed."""
+        return self._command(integer, b"ZREM", *encode_all("member", members))
+
+    @Read
+    def length(self) -> Operation[int]:
+        """Returns the number of members."""
+        return self._command(integer, b"ZCARD")
+
+    @Read
+    def score(self, member: bytes | str) -> Operation[float | None]:
+        """Returns the score of a member, or None."""
+        return self._command(optional(double), b"ZSCORE", encode("member", member))
+
+    @Read
+    def rank(self, member: bytes | str, *, reverse: bool = False) -> Operation[int | None]:
+        """Returns the position of a member from 0, or None; `reverse` counts from the highest."""
+        return self._command(
+            optional(integer), b"ZREVRANK" if reverse else b"ZRANK", encode("member", member)
+        )
+
+    @Read
+    def slice(
+        self, start: int = 0, stop: int | None = None, *, reverse: bool = False
+    ) -> Operation[list[Scored]]:
+        """Returns the members with the ranks `[start:stop]`; `reverse` counts from the highest."""
+        order = [b"REV"] if reverse else []
+        return self._command(_scored, b"ZRANGE", *encode_slice(start, stop), *order, b"WITHSCORES")
+
+    @Read
+    def between(
+        self,
+        low: float = -math.inf,
+        high: float = math.inf,
+        *,
+        reverse: bool = False,
+        skip: int = 0,
+        limit: int | None = None,
+    ) -> Operation[list[Scored]]:
+        """Returns the members with `low <= score <= high`: up to `limit`, after `skip` others."""
+        lowest, highest = _bounds(low, high)
+        bounds = (highest, lowest, b"REV") if reverse else (lowest, highest)
+        most = b"-1" if limit is None else encode_count("limit", limit)
+        page = (b"LIMIT", encode_count("skip", skip), most)
+        return self._command(_scored, b"ZRANGE", *bounds, b"BYSCORE", *page, b"WITHSCORES")
+
+    @Read
+    def count_between(self, low: float, high: float) -> Operation[int]:
+        """Returns the number of members with `low <= score <= high`."""
+        return self._command(integer, b"ZCOUNT", *_bounds(low, high))
+
+    @Scan
+    def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[Scored]]:
+        """Yields the members that begin with `prefix`, in no particular order."""
+        return in_steps(self._command(_scored, b"ZSCAN"), prefix)
+
+
+def _scores(scores: ByName[float], only_if: Condition | None) -> list[bytes]:
+    """Returns the arguments of `ZADD` after its key."""
+    words = [b"CH"]
+    if only_if is not None:
+        if only_if not in _CONDITIONS:
+            raise ValueError(f"only_if must be one of {', '.join(_CONDITIONS)}; got {only_if!r}")
+        words.append(_CONDITIONS[only_if])
+    for member, score in zip(encode_all("member", scores), scores.values(), strict=True):
+        words += [encode_float("score", score), member]
+    return words
+
+
+def _bounds(low: float, high: float) -> tuple[bytes, bytes]:
+    return encode_float("low", low), encode_float("high", high)
+
+
+def _scored(reply: ReceivedReply) -> list[Scored]:
+    return [Scored(member, double(score)) for member, score in pairs(reply)]
+
+
+def _first(reply: ReceivedReply) -> Scored | None:
+    return next(iter(_scored(reply)), None)

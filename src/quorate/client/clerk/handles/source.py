@@ -1,0 +1,46 @@
+"""The methods by which Clerks and transactions make handles."""
+
+from typing import Generic
+
+from quorate.client.clerk.handles.geo import PlacesHandle
+from quorate.client.clerk.handles.hashes import HashHandle
+from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
+from quorate.client.clerk.handles.lists import ListHandle
+from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.sets import SetHandle
+from quorate.client.clerk.handles.sorted_sets import SortedSetHandle
+
+
+class HandleSource(Generic[Mode_co]):
+    """Makes handles, which sends nothing to the servers."""
+
+    def list(self, key: bytes | str, *, timeout: float | None = None) -> ListHandle[Mode_co]:
+        """Returns a handle of the list in `key`; `timeout` is for each of its calls."""
+        return ListHandle(key, self._mode(timeout))
+
+    def hash(self, key: bytes | str, *, timeout: float | None = None) -> HashHandle[Mode_co]:
+        """Returns a handle of the hash in `key`; `timeout` is for each of its calls."""
+        return HashHandle(key, self._mode(timeout))
+
+    def set(self, key: bytes | str, *, timeout: float | None = None) -> SetHandle[Mode_co]:
+        """Returns a handle of the set in `key`; `timeout` is for each of its calls."""
+        return SetHandle(key, self._mode(timeout))
+
+    def sorted_set(
+        self, key: bytes | str, *, timeout: float | None = None
+    ) -> SortedSetHandle[Mode_co]:
+        """Returns a handle of the sorted set in `key`; `timeout` is for each of its calls."""
+        return SortedSetHandle(key, self._mode(timeout))
+
+    def places(self, key: bytes | str, *, timeout: float | None = None) -> PlacesHandle[Mode_co]:
+        """Returns a handle of the places in `key`; `timeout` is for each of its calls."""
+        return PlacesHandle(key, self._mode(timeout))
+
+    def distinct(
+        self, key: bytes | str, *, timeout: float | None = None
+    ) -> DistinctHandle[Mode_co]:
+        """Returns a handle of the distinct count in `key`; `timeout` is for each of its calls."""
+        return DistinctHandle(key, self._mode(timeout))
+
+    def _mode(self, timeout: float | None) -> Mode_co:
+        raise NotImplementedError

@@ -1,0 +1,155 @@
+"""Transactions of the Clerks: runs the caller's function until its result counts.
+
+What that means is decided in `quorate.client.core.clerk.transactions`.
+"""
+
+import inspect
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from quorate.client.clerk.handles.modes import (
+    AsyncExecute,
+    Execute,
+    InAsyncTransaction,
+    InTransaction,
+)
+from quorate.client.clerk.handles.source import HandleSource
+from quorate.client.core.clerk.arguments import encode
+from quorate.client.core.clerk.operations import Basis, Operation
+from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
+from quorate.client.core.errors import ClerkError
+
+Result = TypeVar("Result")
+
+
+class Transaction(HandleSource[InTransaction]):
+    """What the function given to `Clerk.transaction` reads and writes with.
+
+    A read of a string sees the writes that the function has made before it. A collection is read
+    before it is written.
+    """
+
+    def __init__(self, run: TransactionRun, execute: Execute) -> None:
+        self._run = run
+        self._execute = execute
+
+    def get(self, key: bytes | str) -> bytes:
+        """Returns the value of `key`, or `b""` if there is no such key."""
+        return self.get_or_none(key) or b""
+
+    def get_or_none(self, key: bytes | str) -> bytes | None:
+        """Returns the value of `key`, or None if there is no such key."""
+        encoded = encode("key", key)
+        if not self._run.knows(encoded):
+            self._run.add_reading(encoded, self._execute(read(encoded)))
+        return self._run.value_of(encoded)
+
+    def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
+        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
+        self._run.put(key, value, ttl)
+
+    def delete(self, key: bytes | str) -> None:
+        """Deletes `key` at the end, if it exists then."""
+        self._run.delete(key)
+
+    def _mode(self, timeout: float | None) -> InTransaction:
+        _check_no_timeout(timeout)
+        return InTransaction(self._run, self._execute)
+
+
+class AsyncTransaction(HandleSource[InAsyncTransaction]):
+    """What the function given to `AsyncClerk.transaction` reads and writes with.
+
+    A read of a string sees the writes that the function has made before it. A collection is read
+    before it is written.
+    """
+
+    def __init__(self, run: TransactionRun, execute: AsyncExecute) -> None:
+        self._run = run
+        self._execute = execute
+
+    async def get(self, key: bytes | str) -> bytes:
+        """Returns the value of `key`, or `b""` if there is no such key."""
+        return await self.get_or_none(key) or b""
+
+    async def get_or_none(self, key: bytes | str) -> bytes | None:
+        """Returns the value of `key`, or None if there is no such key."""
+        encoded = encode("key", key)
+        if not self._run.knows(encoded):
+            self._run.add_reading(encoded, await self._execute(read(encoded)))
+        return self._run.value_of(encoded)
+
+    def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
+        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
+        self._run.put(key, value, ttl)
+
+    def delete(self, key: bytes | str) -> None:
+        """Deletes `key` at the end, if it exists then."""
+        self._run.delete(key)
+
+    def _mode(self, timeout: float | None) -> InAsyncTransaction:
+        _check_no_timeout(timeout)
+        return InAsyncTransaction(self._run, self._execute)
+
+
+def _check_no_timeout(timeout: float | None) -> None:
+    if timeout is not None:
+        raise TypeError("a transaction has one timeout: give it to `transaction`")
+
+
+def _with_basis(execute: Callable[[Operation[Any]], Any]) -> Callable[[Operation[Any]], Any]:
+    """Returns a function that executes the operations of one run."""
+    basis = Basis()
+    return lambda operation: execute(msgspec.structs.replace(operation, basis=basis))
+
+
+def run_transaction(change: Callable[[Transaction], Result], execute_any: Execute) -> Result:
+    """Runs `change` until its result or its exception counts."""
+    if inspect.iscoroutinefunction(change):
+        raise TypeError("change must be a plain function; `AsyncClerk` takes an async one")
+    while True:
+        run, execute = TransactionRun(), _with_basis(execute_any)
+        try:
+            result = change(Transaction(run, execute))
+        except ClerkError:
+            raise
+        except Exception:
+            check = run.check()
+            if check is None or execute(check):
+                raise
+        else:
+            if keys := run.unchecked_keys:
+                run.check_types(execute(read_types(keys)))
+            commit = run.commit()
+            if commit is None or execute(commit):
+                return result
+
+
+def _checked(changing: Awaitable[Result]) -> Awaitable[Result]:
+    if not inspect.isawaitable(changing):
+        raise TypeError("change must be an async function; `Clerk` takes a plain one")
+    return changing
+
+
+async def run_async_transaction(
+    change: Callable[[AsyncTransaction], Awaitable[Result]], execute_any: AsyncExecute
+) -> Result:
+    """Does as `run_transaction`."""
+    while True:
+        run, execute = TransactionRun(), _with_basis(execute_any)
+        try:
+            result = await _checked(change(AsyncTransaction(run, execute)))
+        except ClerkError:
+            raise
+        except Exception:
+            check = run.check()
+            if check is None or await execute(check):
+                raise
+        else:
+            if keys := run.unchecked_keys:
+                run.check_types(await execute(read_types(keys)))
+            commit = run.commit()
+            if commit is None or await execute(commit):
+                return result

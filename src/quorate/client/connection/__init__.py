@@ -1,0 +1,1 @@
+"""A client's connection to one node: socket, TLS and login."""

@@ -1,0 +1,241 @@
+"""Sends commands to particular servers, to inspect a cluster.
+
+Unlike a Clerk, this neither looks for the leader nor repeats commands.
+"""
+
+import asyncio
+import contextlib
+import socket
+import struct
+from collections import deque
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.connection.stream import Stream, TlsStream, stream_to
+from quorate.client.core.errors import access_error_of
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.replies import ErrorReply
+from quorate.protocol.status import NodeStatus
+from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.net.connecting import connect
+from quorate.wire.cluster_identity import ClusterIdentity
+from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_client import ReceivedReply, encode_command
+
+_READ_BYTES = 256 * 1024
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
+_AT_LOGIN = " at the login, which is slow after wrong passwords"
+NO_NODE = "is no node of Quorate: something else answers there"
+_CLOSED = "it closed the connection"
+_CLOSED_AT_ONCE = (
+    f"{_CLOSED}. If it is a node's address for the other nodes (--peer), give the one for clients "
+    "(--client)"
+)
+
+_decode_status = msgspec.json.Decoder(NodeStatus).decode
+
+
+class NoAnswerError(Exception):
+    """The server did not answer in time, or is no server of Quorate."""
+
+
+class AccessRefusedError(NoAnswerError):
+    """The server refuses the login or the permission, or TLS with it cannot work."""
+
+
+class UncheckedLoginError(NoAnswerError):
+    """The server runs, but cannot check the login now."""
+
+
+async def ask(
+    server: str, *arguments: bytes, timeout_s: float, access: Access = ANONYMOUS
+) -> ReceivedReply:
+    """Sends one command to one server and returns its reply, which may be an error reply.
+
+    Args:
+        server: `HOST:PORT`.
+        arguments: the command's name and its arguments.
+        timeout_s: for connecting and the whole reply.
+        access: TLS and the login.
+
+    Raises:
+        AccessRefusedError: the client was not let in, so the command was not executed.
+        NoAnswerError: no reply came.
+    """
+    deadline = asyncio.get_running_loop().time() + timeout_s
+    with contextlib.closing(ServerConnection(server, access, timeout_s=timeout_s)) as connection:
+        await connection.open()
+        connection.submit(*arguments)
+        return await connection.next_reply(deadline)
+
+
+class ServerConnection:
+    """A connection to one server. Its coroutines raise the errors of `ask`.
+
+    Args:
+        server: `HOST:PORT`.
+        access: TLS and the login.
+        timeout_s: for connecting with the login, and for each reply.
+    """
+
+    def __init__(self, server: str, access: Access, *, timeout_s: float) -> None:
+        self._server = server
+        self._access = access
+        self._timeout_s = timeout_s
+        self._stream: Stream | None = None
+        self._ends: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._unsent: list[bytes] = []
+        self._replies: deque[ReceivedReply] = deque()
+        self._is_logging_in = False
+        self._has_replied = False
+        self._is_waiting = False
+
+    async def open(self) -> None:
+        """Connects and logs in."""
+        deadline = asyncio.get_running_loop().time() + self._timeout_s
+        with self._explained_errors():
+            connected = await connect(parse_address(self._server), timeout_s=self._timeout_s)
+            async with asyncio.timeout_at(deadline):
+                self._ends = await asyncio.open_connection(sock=connected)
+            self._stream = stream_to(self._server, self._access.tls)
+        if self._access.login:  # alone: after a refusal, a command would run as `default`
+            self._is_logging_in = True
+            self.submit(*self._access.login)
+            reply = await self.next_reply(deadline)
+            if isinstance(reply, ErrorReply):
+                raise UncheckedLoginError(f"{self._server} did not check the login: {reply}")
+            self._is_logging_in = False
+
+    def submit(self, *words: bytes) -> None:
+        """Adds a command; it is sent when `next_reply` has to wait."""
+        self._unsent.append(encode_command(*words))
+
+    async def next_reply(self, deadline: float | None = None) -> ReceivedReply:
+        """Returns the next reply; a deadline in the loop's time takes the place of the timeout."""
+        if not self._replies:
+            deadline = deadline or asyncio.get_running_loop().time() + self._timeout_s
+            with self._explained_errors():
+                async with asyncio.timeout_at(deadline):
+                    await self._receive_replies()
+        reply = self._replies.popleft()
+        if access_error_of(reply) is not None:
+            raise AccessRefusedError(f"{self._server} refuses: {reply!s}")
+        return reply
+
+    def close(self) -> None:
+        """Ends the connection at once. Commands that have not reached the server are dropped."""
+        if self._ends is None:
+            return
+        transport = self._ends[1].transport
+        if self._is_waiting and not transport.is_closing():
+            # Otherwise the kernel would go on sending them for minutes.
+            sock = transport.get_extra_info("socket")
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
+        transport.abort()
+
+    async def _receive_replies(self) -> None:
+        assert self._ends is not None
+        assert self._stream is not None
+        reader, writer = self._ends
+        output = self._stream.send(b"".join(self._unsent)) if self._unsent else b""
+        self._unsent.clear()
+        self._is_waiting = True
+        while not self._replies:
+            if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
+                writer.write(output)
+            data = await reader.read(_READ_BYTES)
+            if not data:
+                raise ConnectionResetError(_CLOSED if self._has_replied else _CLOSED_AT_ONCE)
+            replies, output = self._stream.receive(data)
+            self._replies += replies
+        self._has_replied, self._is_waiting = True, False
+
+    @contextlib.contextmanager
+    def _explained_errors(self) -> Iterator[None]:
+        server = self._server
+        try:
+            yield
+        except TimeoutError as error:
+            silence = f"{server} did not answer within {round(self._timeout_s, 1):g} s"
+            if isinstance(self._stream, TlsStream) and not self._stream.is_established:
+                raise NoAnswerError(f"{silence} in the TLS handshake") from error
+            if self._is_logging_in:
+                raise UncheckedLoginError(f"{silence}{_AT_LOGIN}") from error
+            raise NoAnswerError(silence) from error
+        except OSError as error:
+            if problem := tls_problem(error):
+                raise AccessRefusedError(f"{server} cannot be used with TLS: {problem}") from error
+            raise NoAnswerError(f"{server} did not answer: {error.strerror or error}") from error
+        except ProtocolError as error:
+            raise NoAnswerError(f"{server} {NO_NODE}") from error
+
+
+def command_to_member(member: int | None, *command: bytes) -> tuple[bytes, ...]:
+    """Returns the command that has a server pass a command on to a member, if one is given."""
+    return command if member is None else (b"QUORATE.ASK", b"%d" % member, *command)
+
+
+async def read_status(
+    server: str, *, timeout_s: float, member: int | None = None, access: Access = ANONYMOUS
+) -> NodeStatus:
+    """Returns the status of a server, or of another member that this server asks.
+
+    Args:
+        server: `HOST:PORT`.
+        timeout_s: for the whole answer.
+        member: the id of the other member; None for the server itself.
+        access: TLS and the login.
+
+    Raises:
+        NoAnswerError: it cannot be reached, or is no node of Quorate; the text says which.
+    """
+    command = command_to_member(member, b"QUORATE.STATUS")
+    reply = await ask(server, *command, timeout_s=timeout_s, access=access)
+    if member is not None and isinstance(reply, ErrorReply):
+        raise NoAnswerError(f"{server} cannot ask node {member}: {reply.text}")
+    status = parse_status(reply) if isinstance(reply, bytes) else None
+    if status is None:
+        raise NoAnswerError(f"{server} {NO_NODE}")
+    return status
+
+
+async def ask_status(
+    server: str, *, timeout_s: float, member: int | None = None, access: Access = ANONYMOUS
+) -> NodeStatus | None:
+    """Returns the status as `read_status` does; None if there is no answer."""
+    try:
+        return await read_status(server, timeout_s=timeout_s, member=member, access=access)
+    except NoAnswerError:
+        return None
+
+
+def parse_status(reply: bytes) -> NodeStatus | None:
+    """Decodes an answer to `QUORATE.STATUS`; returns None if it is no status."""
+    try:
+        status = _decode_status(reply)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+    if status.findings is None and status.certificates:  # an earlier release, which tells no date
+        return msgspec.structs.replace(status, clock_ms=wall_clock_ms())
+    return status
+
+
+async def ask_statuses(
+    servers: Sequence[str], *, timeout_s: float, access: Access = ANONYMOUS
+) -> list[NodeStatus | None]:
+    """Asks all servers at the same time; returns their statuses in the order of `servers`."""
+    return await asyncio.gather(
+        *(ask_status(server, timeout_s=timeout_s, access=access) for server in servers)
+    )
+
+
+def cluster_of(status: NodeStatus) -> ClusterIdentity:
+    return ClusterIdentity(status.cluster_id, status.cluster_identity)
+
+
+def leader_among(statuses: Sequence[NodeStatus | None]) -> NodeStatus | None:
+    """Returns the leader: the one with the latest term, if several claim to lead."""
+    leaders = [status for status in statuses if status is not None and status.role == "leader"]
+    return max(leaders, key=lambda status: status.term, default=None)

@@ -1,0 +1,189 @@
+"""The operations of a Clerk: the command that each sends, and the result that its reply becomes.
+
+`Clerk` and `AsyncClerk` both use these; `transactions` has those of a transaction.
+"""
+
+import re
+from collections.abc import Callable
+from typing import Generic, NamedTuple, TypeVar
+
+import msgspec
+
+from quorate.client.core.clerk.arguments import encode, encode_integer, encode_ttl
+from quorate.client.core.clerk.replies import (
+    UnexpectedReplyError,
+    check_ok,
+    integer,
+    is_positive,
+    seconds_left,
+    strings,
+    value_or_none,
+)
+from quorate.wire.resp_client import ReceivedReply
+
+Result = TypeVar("Result")
+
+_SCANNED_KEYS = b"1000"
+"""A server looks at no more keys at a time."""
+_find_special_characters = re.compile(rb"[*?\[\]\\]")
+
+
+class Basis(msgspec.Struct):
+    """Shared by the operations of one run of a transaction, which hold in one cluster only.
+
+    Attributes:
+        moves: the Clerk's `ClusterPin.moves` when it has read; None before that.
+    """
+
+    moves: int | None = None
+
+
+class Operation(msgspec.Struct, Generic[Result], frozen=True):
+    """One command for the servers.
+
+    Attributes:
+        arguments: the command's name and its arguments.
+        is_write: whether it is sent in a session, to be executed at most once.
+        result_of: converts a reply that is not an error into the caller's result. Raises
+            `UnexpectedReplyError` if the command never has such a reply, and a `ClerkError` if the
+            reply holds a failure.
+        keys: of an operation on collections, for transactions.
+        type_name: what `TYPE` has to say of each of these keys if it exists.
+        is_script: whether it runs a script, so that a limit raises `ScriptError`.
+        basis: of its transaction, if it belongs to one.
+    """
+
+    arguments: tuple[bytes, ...]
+    is_write: bool
+    result_of: Callable[[ReceivedReply], Result]
+    keys: tuple[bytes, ...] = ()
+    type_name: bytes = b""
+    is_script: bool = False
+    basis: Basis | None = None
+
+
+def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:
+    """Sets `key` to `value`; with `ttl`, the key expires after as many seconds."""
+    return Operation(set_command(key, value, ttl), True, check_ok)
+
+
+def set_command(key: bytes | str, value: bytes | str, ttl: float | None) -> tuple[bytes, ...]:
+    """Returns the command of `put`."""
+    expiry = () if ttl is None else (b"PX", encode_ttl(ttl))
+    return (b"SET", encode("key", key), encode("value", value), *expiry)
+
+
+def compare_and_set(
+    key: bytes | str, expected: bytes | str | None, value: bytes | str, ttl: float | None = None
+) -> Operation[bool]:
+    """Does as `put` if `key` has the expected value, or if None is expected and it does not exist.
+
+    Results in whether the value was set.
+    """
+    condition = (b"NX",) if expected is None else (b"IFEQ", encode("expected", expected))
+    return Operation((*set_command(key, value, ttl), *condition), True, _is_ok)
+
+
+def append(key: bytes | str, arg: bytes | str) -> Operation[int]:
+    """Appends `arg` to the value of `key`, or creates the key; results in the new length."""
+    return Operation((b"APPEND", encode("key", key), encode("arg", arg)), True, integer)
+
+
+def increment(key: bytes | str, by: int = 1) -> Operation[int]:
+    """Adds `by` to the integer in `key`, or to 0 if there is no such key; results in the sum."""
+    return Operation((b"INCRBY", encode("key", key), encode_integer("by", by)), True, integer)
+
+
+def delete(key: bytes | str) -> Operation[bool]:
+    """Deletes `key`; results in whether it existed."""
+    return Operation((b"DEL", encode("key", key)), True, is_positive)
+
+
+def expire(key: bytes | str, ttl: float | None) -> Operation[bool]:
+    """Lets `key` expire after `ttl` seconds; results in whether it exists.
+
+    With None, the key does not expire any more, and the result is whether it would have.
+    """
+    if ttl is None:
+        return Operation((b"PERSIST", encode("key", key)), True, is_positive)
+    return Operation((b"PEXPIRE", encode("key", key), encode_ttl(ttl)), True, is_positive)
+
+
+def get(key: bytes | str) -> Operation[bytes]:
+    """Reads the value of `key`, empty if there is no such key."""
+    return Operation((b"GET", encode("key", key)), False, _value_or_empty)
+
+
+def get_or_none(key: bytes | str) -> Operation[bytes | None]:
+    """Reads the value of `key`, None if there is no such key."""
+    return Operation((b"GET", encode("key", key)), False, value_or_none)
+
+
+def exists(key: bytes | str) -> Operation[bool]:
+    """Reads whether `key` exists."""
+    return Operation((b"EXISTS", encode("key", key)), False, is_positive)
+
+
+def time_to_live(key: bytes | str) -> Operation[float | None]:
+    """Reads in how many seconds `key` expires: None for never, 0.0 if there is no such key."""
+    return Operation((b"PTTL", encode("key", key)), False, seconds_left)
+
+
+# --------------------------------------------------------------------- scans
+
+
+class ScanStep(NamedTuple, Generic[Result]):
+    """Some of the keys or members that a scan finds.
+
+    Attributes:
+        items: none of them comes in another step.
+        following: finds more; None at the end.
+    """
+
+    items: list[Result]
+    following: "Operation[ScanStep[Result]] | None"
+
+
+def scan(prefix: bytes | str) -> Operation[ScanStep[bytes]]:
+    """Begins to look for all keys that begin with `prefix`."""
+    return in_steps(Operation((b"SCAN",), False, strings), prefix)
+
+
+def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanStep[Result]]:
+    """Returns the first step of a scan.
+
+    Args:
+        command: has the words before the cursor, and converts the items of a step.
+        prefix: of the keys or members.
+    """
+    encoded = encode("prefix", prefix)
+    pattern = _find_special_characters.sub(rb"\\\g<0>", encoded) + b"*"
+    condition = (b"MATCH", pattern) if encoded else ()
+
+    def step_from(cursor: bytes) -> Operation[ScanStep[Result]]:
+        # The cursor is a position in an order that never changes, so no item comes twice.
+        arguments = (*command.arguments, cursor, *condition, b"COUNT", _SCANNED_KEYS)
+        return Operation(arguments, False, convert, command.keys, command.type_name)
+
+    def convert(reply: ReceivedReply) -> ScanStep[Result]:
+        match reply:
+            case [bytes(cursor), items]:
+                following = None if cursor == b"0" else step_from(cursor)
+                return ScanStep(command.result_of(items), following)
+        raise UnexpectedReplyError("expected a cursor and items")
+
+    return step_from(b"0")
+
+
+# --------------------------------------------------------------------- replies
+
+
+def _value_or_empty(reply: ReceivedReply) -> bytes:
+    return value_or_none(reply) or b""
+
+
+def _is_ok(reply: ReceivedReply) -> bool:
+    if reply is None:
+        return False
+    check_ok(reply)
+    return True

@@ -1,0 +1,41 @@
+"""Asks a silent server, on a second connection, whether long commands keep it busy.
+
+If they do, the Clerk goes on waiting. Another server would have to wait for the same writes, or
+begin a long read again, and so would every further one.
+"""
+
+import msgspec
+
+from quorate.client.core.clerk.link import Serving
+from quorate.client.core.clerk.requests import Arguments
+from quorate.wire.resp_client import ReceivedReply
+
+BUSY_QUERY: Arguments = (b"QUORATE.BUSY",)
+PROBED_AT_PERCENT = 80
+"""The part of the reply timeout after which a server is asked. An idle one has answered by then."""
+
+
+class Probe(msgspec.Struct, eq=False):
+    """A connection for one question.
+
+    Attributes:
+        link: the silent connection.
+        requests: the login, if there is one, and the question.
+        replies: how many have arrived.
+    """
+
+    link: Serving
+    requests: list[Arguments]
+    replies: int = 0
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether it has no answer, and the server is still silent."""
+        link = self.link
+        is_silent = link.probed_for == link.silent_since and bool(link.in_flight)
+        return is_silent and self.replies < len(self.requests)
+
+    def received(self, reply: ReceivedReply, now: int) -> None:
+        self.replies += 1
+        if self.replies == len(self.requests) and reply == 1:
+            self.link.bytes_moved(now)

@@ -1,0 +1,286 @@
+"""One run of a transaction: what was read, and what is to be written if that has not changed.
+
+Reads go to the servers at once, and note the log entry as of which each value is known. Writes are
+only collected. A single command at the end names the keys that were read and has all writes. The
+servers execute it at one instant, or not at all if one of those keys has changed; then the
+transaction runs again from the start.
+
+While it runs, it may read values of different instants, which never existed together. So its result
+counts only if everything that was read belongs to one instant, also if nothing is written, and even
+if the result is an exception.
+
+A collection may be large, so it is not copied: its key is watched, and then each read goes to the
+servers. The servers do not undo a transaction if one command fails, so the types of collections are
+checked before they are written. That check watches nothing: otherwise a transaction that adds to a
+busy queue would hardly ever succeed.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+
+from quorate.client.core.clerk.arguments import encode, too_large
+from quorate.client.core.clerk.operations import Operation, set_command
+from quorate.client.core.clerk.pending import Pending
+from quorate.client.core.clerk.replies import UnexpectedReplyError, strings, value_or_none
+from quorate.client.core.errors import CommandError, PartlyExecutedError, error_of
+from quorate.protocol.replies import ErrorReply
+from quorate.wire.resp_client import ReceivedReply
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
+
+Result = TypeVar("Result")
+
+_MISSING = b"none"  # as a type
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """What a key held.
+
+    Attributes:
+        index: the log entry as of which this is known.
+        value: None if there was no such key.
+    """
+
+    index: int
+    value: bytes | None
+
+
+class KeyTypes(msgspec.Struct, frozen=True):
+    """What `TYPE` said of some keys as of the log entry `index`."""
+
+    index: int
+    names: dict[bytes, bytes]
+
+
+class _Write(msgspec.Struct, frozen=True):
+    value: bytes | None  # None if the key is deleted
+    position: int  # among the commands
+
+
+class _Change(msgspec.Struct, frozen=True):
+    """A write to collections."""
+
+    operation: Operation[Any]
+    position: int  # among the commands
+    results: list[Any]  # of its `Pending`
+
+
+class TransactionRun:
+    """The reads and writes of one run. Keys are given as they are sent."""
+
+    def __init__(self) -> None:
+        self._readings: dict[bytes, Reading] = {}
+        self._watched: dict[bytes, KeyTypes] = {}  # the keys that were read as collections
+        self._commands: list[tuple[bytes, ...]] = []
+        self._writes: dict[bytes, _Write] = {}  # where `put` or `delete` came last
+        self._changes: list[_Change] = []
+        self._written_types: dict[bytes, bytes] = {}  # after the commands so far
+        self._unchecked_types: dict[bytes, bytes] = {}  # needed before the first command
+        self._has_ended = False
+
+    # ------------------------------------------------------------------ strings
+
+    def knows(self, key: bytes) -> bool:
+        """Whether the run has read or written a string; raises as `keys_to_watch` does."""
+        if key in self._writes:
+            return True
+        self._check_unwritten(key)
+        return key in self._readings
+
+    def value_of(self, key: bytes) -> bytes | None:
+        """Returns the value of a key that the run `knows`."""
+        return (self._writes.get(key) or self._readings[key]).value
+
+    def add_reading(self, key: bytes, reading: Reading) -> None:
+        """Notes what a key held; of two readings at a time, the first one counts."""
+        self._readings.setdefault(key, reading)
+
+    def put(self, key: bytes | str, value: bytes | str, ttl: float | None) -> None:
+        command = set_command(key, value, ttl)
+        self._replace(command[1], command[2], command)
+
+    def delete(self, key: bytes | str) -> None:
+        encoded = encode("key", key)
+        self._replace(encoded, None, (b"DEL", encoded))
+
+    def _replace(self, key: bytes, value: bytes | None, command: tuple[bytes, ...]) -> None:
+        if key in self._writes:  # only the last one matters
+            position = self._writes[key].position
+            self._commands[position] = command
+        else:
+            position = len(self._commands)
+            self._commands.append(command)
+        self._writes[key] = _Write(value, position)
+        self._written_types[key] = _MISSING if value is None else b"string"
+
+    # ------------------------------------------------------------------ collections
+
+    def keys_to_watch(self, operation: Operation[Any]) -> list[bytes]:
+        """Returns the keys to `watch` before a read of collections.
+
+        Raises:
+            RuntimeError: the read would miss a write of this run, or the run has ended.
+        """
+        self._check_running()
+        for key in operation.keys:
+            self._check_unwritten(key)
+        return [key for key in operation.keys if key not in self._watched]
+
+    def watch(self, types: KeyTypes) -> None:
+        for key in types.names:
+            self._watched.setdefault(key, types)
+
+    def change(self, operation: Operation[Result]) -> Pending[Result]:
+        """Adds a write to collections.
+
+        Raises:
+            CommandError: one of its keys is known to hold another type.
+            RuntimeError: the run has ended.
+        """
+        self._check_running()
+        for key in operation.keys:
+            _check_type(key, self._known_type(key) or _MISSING, operation.type_name)
+        for key in operation.keys:
+            if self._known_type(key) is None:
+                self._unchecked_types[key] = operation.type_name
+            self._written_types[key] = operation.type_name
+            self._writes.pop(key, None)
+        results: list[Result] = []
+        self._changes.append(_Change(operation, len(self._commands), results))
+        self._commands.append(operation.arguments)
+        return Pending(results)
+
+    def _known_type(self, key: bytes) -> bytes | None:
+        if key in self._written_types:
+            return self._written_types[key]
+        return self._watched[key].names[key] if key in self._watched else None
+
+    @property
+    def unchecked_keys(self) -> list[bytes]:
+        """The keys for `check_types`, which comes before `commit`."""
+        return list(self._unchecked_types)
+
+    def check_types(self, types: KeyTypes) -> None:
+        """Raises `CommandError` if a write would fail because of the type of its key."""
+        for key, found in types.names.items():
+            _check_type(key, found, self._unchecked_types[key])
+
+    def _check_unwritten(self, key: bytes) -> None:
+        if key in self._written_types:
+            raise RuntimeError(
+                f"a read of {key!r} would not see what this transaction has written there: "
+                "read a collection before you write it"
+            )
+
+    def _check_running(self) -> None:
+        if self._has_ended:
+            raise RuntimeError("this transaction has ended: use its handles only in its function")
+
+    # ------------------------------------------------------------------ the end
+
+    def commit(self) -> Operation[bool] | None:
+        """Returns the operation that ends a successful run; None if there is nothing left to do.
+
+        It results in whether the run counts. If not, nothing was written.
+
+        Raises:
+            CommandError: no server would read so large a command.
+        """
+        self._has_ended = True
+        if not self._commands:
+            return self.check()
+        arguments = self._if_unchanged()
+        for command in self._commands:
+            arguments += [b"%d" % len(command), *command]
+        if sum(map(len, arguments)) > LARGEST_REQUEST_BYTES:
+            raise too_large("transaction", LARGEST_REQUEST_BYTES)
+        return Operation(tuple(arguments), True, self._take_results)
+
+    def _if_unchanged(self) -> list[bytes]:
+        """Returns `QUORATE.EXEC` up to its commands."""
+        arguments = [b"QUORATE.EXEC", b"%d" % (len(self._readings) + len(self._watched))]
+        for key, reading in self._readings.items():
+            arguments += [b"%d" % reading.index, b"%d" % (reading.value is not None), key]
+        for key, types in self._watched.items():
+            arguments += [b"%d" % types.index, b"%d" % (types.names[key] != _MISSING), key]
+        return arguments
+
+    def _take_results(self, reply: ReceivedReply) -> bool:
+        if reply is None:
+            return False
+        if not isinstance(reply, list) or len(reply) != len(self._commands):
+            raise UnexpectedReplyError("expected nil or the replies to the writes")
+        failed = [
+            (command, each)
+            for command, each in zip(self._commands, reply, strict=True)
+            if isinstance(each, ErrorReply)
+        ]
+        if len(failed) == len(reply):
+            raise error_of(failed[0][1])
+        for change in self._changes:
+            if not isinstance(reply[change.position], ErrorReply):
+                change.results[:] = [change.operation.result_of(reply[change.position])]
+        if failed:
+            (name, key, *_), error = failed[0]
+            raise PartlyExecutedError(
+                f"{len(failed)} of {len(reply)} writes failed, and the others were executed; "
+                f"the first is {name.decode()} of {key!r}: {error}"
+            )
+        return True
+
+    def check(self) -> Operation[bool] | None:
+        """Returns the operation that ends a run without writes; None if there is none needed.
+
+        It results in whether the keys still hold what was read. Strings alone are read again.
+        """
+        self._has_ended = True
+        if self._watched:  # without commands, it may be repeated like a read
+            return Operation(tuple(self._if_unchanged()), False, _is_unchanged)
+        if len({reading.index for reading in self._readings.values()}) < 2:
+            return None
+        values = [reading.value for reading in self._readings.values()]
+        return Operation((b"QUORATE.READ", *self._readings), False, partial(_are_equal, values))
+
+
+def read(key: bytes) -> Operation[Reading]:
+    """Reads a key for a transaction."""
+    return Operation((b"QUORATE.READ", key), False, _reading)
+
+
+def _reading(reply: ReceivedReply) -> Reading:
+    match reply:
+        case [int(index), [value]]:
+            return Reading(index, value_or_none(value))
+    raise UnexpectedReplyError("expected an index and a value")
+
+
+def _are_equal(values: list[bytes | None], reply: ReceivedReply) -> bool:
+    match reply:
+        case [int(), [*found]]:
+            return found == values
+    raise UnexpectedReplyError("expected an index and values")
+
+
+def _is_unchanged(reply: ReceivedReply) -> bool:
+    if reply not in (None, []):
+        raise UnexpectedReplyError("expected nil or an empty array")
+    return reply is not None
+
+
+def read_types(keys: Sequence[bytes]) -> Operation[KeyTypes]:
+    """Reads the types of keys for a transaction."""
+    return Operation((b"QUORATE.TYPE", *keys), False, partial(_types, keys))
+
+
+def _types(keys: Sequence[bytes], reply: ReceivedReply) -> KeyTypes:
+    match reply:
+        case [int(index), list(names)] if len(names) == len(keys):
+            return KeyTypes(index, dict(zip(keys, strings(names), strict=True)))
+    raise UnexpectedReplyError("expected an index and types")
+
+
+def _check_type(key: bytes, found: bytes, needed: bytes) -> None:
+    if found not in {needed, _MISSING}:
+        raise CommandError(f"WRONGTYPE {key!r} holds a {found.decode()}, not a {needed.decode()}")

@@ -1,0 +1,284 @@
+"""The writes of a Clerk: its session, which request to send next, and what the replies mean.
+
+A write is executed at most once because of three rules:
+
+1. A write keeps its number however often it is sent, so the servers execute it at most once.
+2. A write moves to a new session only if no sending in the old one can have been executed: each
+   sending was answered, and each answer said so. Otherwise its outcome is unknown.
+3. If a write may still be executed when its caller gives up, a fence is sent before any read.
+
+This module knows no connections: it returns requests, and is told about their replies or that the
+connection was lost.
+"""
+
+from collections import OrderedDict
+
+from quorate.client.core.backoff import Backoff
+from quorate.client.core.clerk.requests import (
+    ClerkSession,
+    Fence,
+    SessionRequest,
+    Ticket,
+    WriteCall,
+)
+from quorate.client.core.errors import (
+    ClerkError,
+    Meaning,
+    NotExecutedError,
+    OutcomeUnknownError,
+    ScriptError,
+    SessionExpiredError,
+    TooManySessionsError,
+    access_error_of,
+    error_of,
+    exception_of,
+    is_too_large,
+    is_undone,
+    meaning_of,
+)
+from quorate.protocol.replies import ErrorReply
+
+FailedWrites = list[tuple[WriteCall, ClerkError]]
+"""Writes that have just ended, each with the error for its caller."""
+
+
+class Writes:
+    """The writes in progress, sent or not.
+
+    Args:
+        window: of the session.
+        backoff: for the pauses after a refusal that every server would give.
+    """
+
+    def __init__(self, window: int, backoff: Backoff) -> None:
+        self._window = window
+        self._backoff = backoff
+        self._session: ClerkSession | None = None
+        self._is_opening_session = False
+        self._has_too_many_sessions = False  # the cluster
+        self._unnumbered: OrderedDict[Ticket, WriteCall] = OrderedDict()
+        self._to_resend: OrderedDict[Ticket, WriteCall] = OrderedDict()
+        self._fence: Fence | None = None
+        self._resume_at: int | None = None
+
+    @property
+    def needs_fence(self) -> bool:
+        """Whether reads must wait: a write whose caller gave up may still be executed."""
+        return self._fence is not None
+
+    @property
+    def has_fence_to_send(self) -> bool:
+        return self._fence is not None and not self._fence.is_suspended
+
+    @property
+    def resume_at(self) -> int | None:
+        """When the pause ends in which nothing is sent; None if there is none."""
+        return self._resume_at
+
+    def add(self, write: WriteCall) -> None:
+        self._unnumbered[write.ticket] = write
+
+    def resume(self, now: int) -> None:
+        """Ends the pause if it is due."""
+        if self._resume_at is not None and self._resume_at <= now:
+            self._resume_at = None
+
+    def next_request(self) -> WriteCall | SessionRequest | Fence | None:
+        """Returns the next request, which counts as sent; None if there is none to send now."""
+        if self._resume_at is not None:
+            return None
+        session = self._session
+        if session is None:
+            return self._next_session_request()
+        fence = self._fence
+        if (
+            fence is not None
+            and not (fence.is_in_flight or fence.is_suspended)
+            and fence.can_be_sent
+        ):
+            fence.is_in_flight = True
+            return fence
+        if self._to_resend:
+            _, write = self._to_resend.popitem(last=False)
+        elif self._unnumbered and session.has_room:
+            _, write = self._unnumbered.popitem(last=False)
+            write.session = session
+            write.seq = session.take_number()
+        else:
+            return None
+        write.is_in_flight = True
+        return write
+
+    def _next_session_request(self) -> SessionRequest | None:
+        if self._is_opening_session or not self._unnumbered:
+            return None
+        self._is_opening_session = True
+        return SessionRequest()
+
+    # ------------------------------------------------------------------ replies to a write
+
+    def answered(self, write: WriteCall) -> None:
+        """Handles a reply that is not an error: the write was executed."""
+        self._backoff.reset()
+        write.is_in_flight = False
+        write.in_doubt = False  # and no earlier sending of its number will execute it again
+        if not write.has_ended:
+            self._end(write)
+
+    def refused(self, write: WriteCall, refusal: ErrorReply, now: int) -> FailedWrites:
+        """Handles an error reply to a write."""
+        write.is_in_flight = False
+        meaning = meaning_of(refusal.code)
+        failed: FailedWrites = []
+        if meaning is Meaning.SESSION_EXPIRED:
+            failed = self._session_expired(write.session, now)
+        elif meaning is Meaning.TRY_LATER:
+            self._pause(now)
+        elif meaning in {Meaning.UNKNOWN, Meaning.SESSION_MISUSED}:
+            write.in_doubt = True
+        elif refusal.code == "OOM" or is_undone(refusal):  # decided in the log, for every sending
+            write.in_doubt = False
+        if write.has_ended:
+            return failed
+        if meaning in {Meaning.INVALID, Meaning.SESSION_MISUSED}:
+            failed.append((write, self._final_error(write, refusal)))
+            self._end(write)
+        else:
+            failed += self._send_again(write)
+        return failed
+
+    def lost(self, write: WriteCall) -> FailedWrites:
+        """Handles a connection that was lost before the write's reply arrived."""
+        write.is_in_flight = False
+        write.in_doubt = True
+        return [] if write.has_ended else self._send_again(write)
+
+    def _final_error(self, write: WriteCall, refusal: ErrorReply) -> ClerkError:
+        error = error_of(refusal)
+        if is_undone(refusal) and write.operation.is_script:
+            return ScriptError(str(refusal))
+        if write.in_doubt and not isinstance(error, OutcomeUnknownError):
+            # A server with other limits may have executed what this one refuses.
+            reason = refusal if is_too_large(refusal) else error
+            return OutcomeUnknownError(f"sent before without a reply, then refused: {reason}")
+        return error
+
+    def _send_again(self, write: WriteCall) -> FailedWrites:
+        if write.session is self._session:
+            queue = self._to_resend
+        elif write.in_doubt:
+            write.has_ended = True
+            return [(write, SessionExpiredError("the session expired; sent more than once"))]
+        else:
+            write.session = None
+            write.seq = 0
+            queue = self._unnumbered
+        queue[write.ticket] = write
+        queue.move_to_end(write.ticket, last=False)
+        return []
+
+    # ------------------------------------------------------------------ the session
+
+    def session_opened(self, session_id: int) -> None:
+        self._is_opening_session = False
+        self._has_too_many_sessions = False
+        self._session = ClerkSession(session_id, self._window)
+
+    def session_refused(self, refusal: ErrorReply, now: int) -> FailedWrites:
+        """Handles an error reply to the request for a session."""
+        self._is_opening_session = False
+        meaning = meaning_of(refusal.code)
+        self._has_too_many_sessions = meaning is Meaning.TRY_LATER
+        if self._has_too_many_sessions:
+            self._pause(now)
+        if meaning is not Meaning.INVALID:
+            return []
+        failed: FailedWrites = []
+        for write in self._unnumbered.values():
+            write.has_ended = True
+            failed.append((write, exception_of(refusal.code)(str(refusal))))
+        self._unnumbered.clear()
+        return failed
+
+    def opening_lost(self) -> None:
+        """Handles a connection that was lost before the reply to the request for a session."""
+        self._is_opening_session = False
+
+    def abandon_session(self, now: int) -> FailedWrites:
+        """Leaves the session to the cluster that gave it; a successor may give its id again."""
+        return [] if self._session is None else self._session_expired(self._session, now)
+
+    def _session_expired(self, session: ClerkSession | None, now: int) -> FailedWrites:
+        if session is not self._session:
+            return []  # the expiry of that session is known already
+        self._session = None
+        self._fence = None  # the servers execute nothing in an expired session
+        self._pause(now)
+        failed: FailedWrites = []
+        waiting = list(self._to_resend.values())
+        self._to_resend.clear()
+        for other in reversed(waiting):
+            failed += self._send_again(other)
+        return failed
+
+    def _pause(self, now: int) -> None:
+        self._resume_at = now + self._backoff.next_us()
+
+    # ------------------------------------------------------------------ giving up, and the fence
+
+    def give_up(self, write: WriteCall) -> None:
+        """Stops sending a write whose caller no longer waits."""
+        self._unnumbered.pop(write.ticket, None)
+        self._to_resend.pop(write.ticket, None)
+        self._end(write)
+
+    def _end(self, write: WriteCall) -> None:
+        """Settles the write's number, and prepares a fence if the write may still be executed."""
+        write.has_ended = True
+        session = write.session
+        if session is None:
+            return
+        session.settle(write.seq)
+        if not write.may_be_executed or session is not self._session:
+            return
+        if self._fence is None or self._fence.seq < write.seq:
+            self._fence = Fence(session, write.seq, write.operation.arguments)
+
+    def error_of_giving_up(self, write: WriteCall, why: str) -> ClerkError:
+        """Returns the error for the caller of a write that ends now."""
+        if write.may_be_executed:
+            return OutcomeUnknownError(why)
+        return (TooManySessionsError if self._has_too_many_sessions else NotExecutedError)(why)
+
+    def fenced(self, fence: Fence) -> None:
+        """Handles the reply that shows that the fence was committed."""
+        fence.is_in_flight = False
+        if self._fence is fence:
+            self._fence = None
+
+    def fence_refused(self, fence: Fence, refusal: ErrorReply, now: int) -> FailedWrites:
+        """Handles an error reply to a fence; STALE is the one that shows that it was committed."""
+        fence.is_in_flight = False
+        meaning = meaning_of(refusal.code)
+        if meaning is Meaning.SESSION_EXPIRED:
+            return self._session_expired(fence.session, now)
+        if meaning is Meaning.TRY_LATER:
+            self._pause(now)
+        elif access_error_of(refusal) is not None:
+            fence.is_suspended = True  # the write may still arrive when the user is allowed again
+        elif meaning in {Meaning.SESSION_MISUSED, Meaning.INVALID}:
+            # If the fence is invalid, sending it again does not help; later writes carry `acked`.
+            self.fenced(fence)
+        return []
+
+    def suspend_fence(self) -> None:
+        if self._fence is not None:
+            self._fence.is_suspended = True
+
+    def resume_fence(self) -> None:
+        if self._fence is not None:
+            self._fence.is_suspended = False
+
+    def fence_lost(self, fence: Fence) -> None:
+        """Handles a connection that was lost before the fence's reply arrived."""
+        fence.is_in_flight = False

@@ -1,0 +1,158 @@
+"""Keeps a client with one cluster, whichever nodes answer at its addresses.
+
+A client is *pinned* to the cluster of the first node that answers, and uses no node of another.
+Only when every address has failed does it look at the other clusters that it has met: it follows
+one that was restored or recovered from its own, and reports any other as an error.
+"""
+
+from collections.abc import Collection
+
+from quorate.client.core.errors import WrongClusterError
+from quorate.wire.cluster_identity import ClusterIdentity, IdentityReply
+
+MIN_OUTAGE_US = 2_000_000
+"""How long a client's cluster must have failed, unless other clusters have all its addresses."""
+MAX_IDLE_US = 1_000_000
+"""After a longer pause between two calls, failures before it say nothing any more."""
+HAS_NO_DATA = "it has no data yet"
+"""Why a node does not tell its cluster."""
+
+
+class ClusterPin:
+    """The cluster of one client. All its connections share this, also in several threads.
+
+    Attributes:
+        follows: whether the client goes on in a successor. One that builds on its own earlier
+            writes must not: the successor may lack them.
+        moves: how often the client has followed a successor. What it has learned of sessions and
+            indices holds only while this number stays.
+        served_at: when the cluster was last seen to serve, in microseconds.
+        replaceable_at: the addresses of the cluster, as long as the client has it only from an
+            earlier client. If the cluster is gone, this client takes any that has one of them.
+    """
+
+    def __init__(self, *, follows: bool = True) -> None:
+        self.follows = follows
+        self.moves = 0
+        self.served_at = 0
+        self.replaceable_at: Collection[str] = ()
+        self._clusters: dict[int, ClusterIdentity] = {}  # by `moves`; `setdefault` is atomic
+
+    @property
+    def cluster(self) -> ClusterIdentity | None:
+        """The present cluster; None before a node has answered."""
+        return self._clusters.get(self.moves)
+
+    def suggest(self, cluster: ClusterIdentity | None, addresses: Collection[str]) -> None:
+        """Pins the cluster that an earlier client has used at these addresses, unless pinned."""
+        if cluster is not None and self.cluster is None:
+            self.replaceable_at = addresses
+            if self._clusters.setdefault(0, cluster) is not cluster:  # another thread was first
+                self.replaceable_at = ()
+
+    def admits(self, cluster: ClusterIdentity) -> bool:
+        """Whether a node of this cluster may be used. The first cluster is pinned."""
+        moves = self.moves
+        own = self._clusters.setdefault(moves, cluster)
+        if not own.matches(cluster):
+            return False
+        if cluster.identity and not own.is_always_known:
+            self._clusters[moves] = cluster
+        self.replaceable_at = ()
+        return True
+
+    def follow(self, successor: ClusterIdentity, *, after_moves: int) -> None:
+        """Pins another cluster, unless another connection has moved the client meanwhile."""
+        self._clusters.setdefault(after_moves + 1, successor)
+        self.moves = max(self.moves, after_moves + 1)
+
+
+class ClusterSearch:
+    """What one connection, or one Clerk, has found at the addresses since its cluster last served.
+
+    Args:
+        pin: of the client.
+        given: the addresses from the program. Another cluster at any other address is no error:
+            nodes may announce addresses that lead elsewhere from here.
+
+    Attributes:
+        pin: see above.
+    """
+
+    def __init__(self, pin: ClusterPin, given: Collection[str]) -> None:
+        self.pin = pin
+        self._given = given
+        self._began_at = 0
+        self._last_failure_at = 0
+        self._failed_at: dict[str, int] = {}
+        self._others: dict[str, ClusterIdentity] = {}
+
+    def resume(self, now: int) -> None:
+        """Notes that a call begins while no other is in progress."""
+        if not self._failed_at or now - self._last_failure_at > MAX_IDLE_US:
+            self._began_at = now
+            self._failed_at.clear()
+            self._others.clear()
+
+    def note_failure(self, address: str, now: int) -> None:
+        """Notes that nothing serves at an address. A refused login is no such failure."""
+        self._failed_at[address] = self._last_failure_at = now
+
+    def objection(
+        self, address: str, reply: IdentityReply, known: Collection[str], now: int
+    ) -> str | None:
+        """Returns why the node at an address must not be used; None if it may.
+
+        Args:
+            address: of the node.
+            reply: what it says of its cluster.
+            known: all addresses at which the client's cluster may be.
+            now: microseconds.
+        """
+        pin, cluster = self.pin, reply.cluster
+        moves, own = pin.moves, pin.cluster
+        if not pin.admits(cluster):
+            own = own or pin.cluster
+            assert own is not None
+            self._others[address] = cluster
+            self.note_failure(address, now)
+            if self._may_follow(address, cluster, own) and self._is_gone(known, now):
+                pin.follow(cluster, after_moves=moves)
+                self._failed_at.clear()
+                self._others.clear()
+            if not pin.admits(cluster):
+                return f"it belongs to cluster {cluster}, and this client uses cluster {own}"
+        self._others.pop(address, None)
+        if reply.has_leader:
+            pin.served_at = now
+        return None
+
+    def take_error(self, known: Collection[str], now: int) -> WrongClusterError | None:
+        """Returns the error for all calls, once, if only unrelated clusters are left."""
+        own = self.pin.cluster
+        if not self._others or own is None or not self._is_gone(known, now):
+            return None
+        if any(self._may_follow(*found, own) for found in self._others.items()):
+            return None
+        address = next((address for address in self._given if address in self._others), None)
+        if address is None:
+            return None
+        other = self._others.pop(address)
+        self._others.clear()
+        is_namesake = other.cluster_id == own.cluster_id
+        remark = ", which was founded separately under the same name" if is_namesake else ""
+        return WrongClusterError(
+            f"this program has used cluster {own}, of which no node serves, and {address} belongs "
+            f"to cluster {other}{remark}: correct the addresses. If you mean that cluster, restart "
+            "the program, or make a new client with the addresses of that cluster only"
+        )
+
+    def _may_follow(self, address: str, cluster: ClusterIdentity, own: ClusterIdentity) -> bool:
+        return address in self.pin.replaceable_at or (self.pin.follows and cluster.succeeds(own))
+
+    def _is_gone(self, known: Collection[str], now: int) -> bool:
+        served_at = self.pin.served_at
+        if any(self._failed_at.get(address, -1) < served_at for address in known):
+            return False
+        is_replaced = all(address in self._others for address in self._given)
+        return is_replaced or now - max(self._began_at, served_at) >= MIN_OUTAGE_US

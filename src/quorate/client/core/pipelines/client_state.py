@@ -1,0 +1,182 @@
+"""The state of a program's connection, kept in the client so that it survives a change of node.
+
+`WATCH` learns an index for each key, which holds on every node. The commands after `MULTI` wait
+here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
+"""
+
+import random
+from typing import Any
+
+from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.errors import CommandError
+from quorate.client.core.pipelines.failover import NoRouteError, Route
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
+from quorate.client.core.pipelines.sender import Courier, counted
+from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.node.parsing.parser import COMMANDS
+
+_SETTINGS = frozenset({"client|setname", "select"})
+_NOT_REPEATED = frozenset(
+    {
+        "acl|deluser",
+        "acl|setuser",
+        "client|kill",
+        "config|set",
+        "debug",
+        "quorate.ask",
+        "quorate.member",
+    }
+)
+_LOCAL_IN_TRANSACTIONS = frozenset(
+    b"CLIENT COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT".split()
+)
+"""As a node does, the client executes these after the transaction."""
+
+
+class Conversation:
+    """One connection as the program sees it. The arguments are those of `Route`."""
+
+    def __init__(
+        self,
+        cluster: KnownCluster,
+        timeout_us: int | None,
+        rng: random.Random,
+        pin: ClusterPin | None = None,
+    ) -> None:
+        self._route = Route(cluster, timeout_us, rng, pin)
+        self._courier = Courier(cluster, self._route, rng)
+        self._queue: list[Words] | None = None
+        self._watched: dict[bytes, Words] = {}
+        self._watched_in = 0  # `Route.moves` at the first watched key
+
+    def call(self, commands: list[Words], now: int, *, is_linked: bool) -> Steps[list[Any]]:
+        """Executes commands in order, each once; returns their replies, errors included.
+
+        Args:
+            commands: of one method, or of a pipeline.
+            now: the present time, in microseconds.
+            is_linked: whether the driver still has the link of the last call. It has to drop the
+                link and call `drop_queue` when a call ends with any exception.
+
+        Raises:
+            NotExecutedError: no command has changed anything, or ever will.
+            OutcomeUnknownError: the first commands are executed once, and it is not known how many.
+            Exception: a refusal that the driver has reported; nothing was executed.
+        """
+        self._route.begin(now, is_linked=is_linked)
+        self._courier.begin()
+        replies: list[Any] = []
+        try:
+            while len(replies) < len(commands):
+                words = commands[len(replies)]
+                if self._queue is not None:
+                    replies.append((yield from self._in_transaction(words, self._queue)))
+                elif (handling := handling_of(words)) is Handling.ALONE:
+                    replies.append((yield from self._alone(words)))
+                else:
+                    send = self._courier.write if handling is Handling.WRITE else self._courier.read
+                    replies += yield from send(next_run(commands, len(replies)))
+        except NoRouteError as failure:
+            raise self._courier.error_for(failure) from None
+        return replies
+
+    def drop_queue(self) -> None:
+        """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
+        self._queue = None
+
+    def _alone(self, words: Words) -> Steps[Any]:
+        name, _ = COMMANDS[words[0].upper()].permission(words)
+        match name:
+            case "multi" if len(words) == 1:
+                self._queue = []
+                return b"OK"
+            case "watch" if len(words) > 1:
+                return (yield from self._watch(words[1:]))
+            case "unwatch" if len(words) == 1:
+                self._watched = {}
+                return b"OK"
+            case "reset" if len(words) == 1:
+                self._queue, self._watched, self._route.settings = None, {}, {}
+                self._route.unlink()
+                return b"RESET"
+            case "select" if self._watched:
+                return CommandError("SELECT after WATCH is not supported: use another client")
+            case _:
+                return (yield from self._on_node(name, words))
+
+    def _on_node(self, name: str, words: Words) -> Steps[Any]:
+        match name:
+            case "auth":
+                return (yield from self._log_in(words))
+            case "hello" if len(words) > 1:
+                return CommandError("HELLO takes no arguments here: use the options of the client")
+            case "client|reply":
+                return CommandError("CLIENT REPLY is not supported: each call needs its reply")
+            case "monitor":
+                return CommandError("MONITOR is not supported here: use redis.Redis for one node")
+            case _ if name in _NOT_REPEATED:
+                return (yield from self._courier.send_once(words))
+        (reply,) = yield from self._courier.read([words])
+        if name in _SETTINGS and not isinstance(reply, Exception):
+            self._route.settings[name] = words
+        return reply
+
+    def _log_in(self, words: Words) -> Steps[Any]:
+        route, before = self._route, self._route.settings
+        try:
+            yield from route.link()
+        except NoRouteError as failure:
+            if failure.refusal is None:
+                raise
+            route.settings = before | {"auth": words}  # the earlier password may have been changed
+        try:
+            (reply,) = yield from self._courier.read([words])
+        finally:
+            route.settings = before
+        if not isinstance(reply, Exception):
+            route.settings["auth"] = words
+            route.user = words[1] if len(words) > 2 else b"default"
+        return reply
+
+    def _watch(self, keys: Words) -> Steps[Any]:
+        (found,) = yield from self._courier.read([[b"QUORATE.WATCH", *keys]])
+        if isinstance(found, Exception):
+            return found
+        if not self._watched:
+            self._watched_in = self._route.moves
+        for key, (index, exists) in zip(keys, found, strict=True):
+            self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
+        return b"OK"
+
+    def _in_transaction(self, words: Words, queue: list[Words]) -> Steps[Any]:
+        match words[0].upper():
+            case b"EXEC":
+                return (yield from self._execute(queue))
+            case b"DISCARD":
+                self._queue, self._watched = None, {}
+                return b"OK"
+            case b"RESET":
+                return (yield from self._alone(words))
+            case b"MULTI":
+                return CommandError("MULTI calls can not be nested")
+            case b"WATCH":
+                return CommandError("WATCH inside MULTI is not allowed")
+            case _:
+                queue.append(words)
+                return b"QUEUED"
+
+    def _execute(self, queue: list[Words]) -> Steps[Any]:
+        request = [b"QUORATE.EXEC", b"%d" % len(self._watched)]
+        request += [word for watched in self._watched.values() for word in watched]
+        watched_in = self._watched_in if self._watched else None
+        self._queue, self._watched = None, {}
+        local = {
+            n: each for n, each in enumerate(queue) if each[0].upper() in _LOCAL_IN_TRANSACTIONS
+        }
+        request += counted([[b"PING"] if n in local else each for n, each in enumerate(queue)])
+        (reply,) = yield from self._courier.write([request], watched_in)
+        if isinstance(reply, list):
+            for position, words in local.items():
+                reply[position] = yield from self._alone(words)
+        return reply

@@ -1,0 +1,223 @@
+"""Keeps a link to some node of the cluster, and tries the others until a deadline."""
+
+import random
+
+from quorate.client.core.backoff import Backoff
+from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
+from quorate.client.core.errors import NotExecutedError
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.steps import (
+    Connect,
+    Exchange,
+    Pause,
+    Step,
+    StepResult,
+    Steps,
+    Words,
+)
+from quorate.node.parsing.parser import BATCHES_LEVEL
+from quorate.wire.cluster_identity import (
+    IDENTITY_COMMAND,
+    is_of_earlier_release,
+    parse_identity_reply,
+)
+
+MIN_PAUSE_US = 5_000
+MAX_PAUSE_US = 250_000
+MEMBERS_INTERVAL_US = 5_000_000
+"""How often the members are asked for while calls are made."""
+
+_BUSY = (
+    "UNAVAILABLE the read",
+    "UNAVAILABLE invalid username",
+    "NOTLEADER ",
+    "NOTEXECUTED it",
+    "TRYAGAIN too many",
+    "too many failed logins",  # redis-py may have removed TRYAGAIN
+)
+"""With more than their codes, which the error of a script may have too."""
+_TOO_OLD = (
+    f"this client needs a Quorate cluster of level {BATCHES_LEVEL} or later: upgrade all nodes, "
+    "and run `quorate member raise-level`"
+)
+
+
+class NoRouteError(Exception):
+    """No node serves the call. The text is about the last attempt.
+
+    Attributes:
+        refusal: the reason, if trying again would not help.
+    """
+
+    def __init__(self, text: str, refusal: Exception | None = None) -> None:
+        super().__init__(text)
+        self.refusal = refusal
+
+
+def is_busy(reply: object) -> bool:
+    """Whether a node has not executed a command that another node, or a later attempt, may."""
+    return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
+
+
+class Route:
+    """The way of one connection to the cluster.
+
+    Args:
+        cluster: has the addresses.
+        timeout_us: for how long attempts may fail one after the other; None for ever.
+        rng: spreads the attempts.
+        pin: keeps it with the cluster of the client's other connections; by default it has its own.
+
+    Attributes:
+        now: the time of the last step.
+        moves: the pin's number for the cluster of the present or last link.
+        user: the name by which the last node knew this connection.
+        settings: commands that each new link begins with, by name; `auth` is sent first.
+    """
+
+    def __init__(
+        self,
+        cluster: KnownCluster,
+        timeout_us: int | None,
+        rng: random.Random,
+        pin: ClusterPin | None = None,
+    ) -> None:
+        self.now = 0
+        self.moves = 0
+        self.user = b""
+        self.settings: dict[str, Words] = {}
+        self._cluster = cluster
+        self._pin = pin or ClusterPin()
+        self._search = ClusterSearch(self._pin, cluster.given)
+        self._tells_identity = True  # the node of the link; one of an earlier release does not
+        self._timeout_us = timeout_us
+        self._backoff = Backoff(minimum_us=MIN_PAUSE_US, maximum_us=MAX_PAUSE_US, rng=rng)
+        self._address: str | None = None
+        self._progress_at = 0
+        self._asked_at = 0
+
+    def unlink(self) -> None:
+        """Lets the next command have a new link."""
+        self._address = None
+
+    def begin(self, now: int, *, is_linked: bool) -> None:
+        """Begins a call."""
+        self.now = now
+        self.note_progress()
+        self._search.resume(now)
+        if not is_linked:
+            self.unlink()
+
+    def note_progress(self) -> None:
+        """Lets the timeout begin again, so that a long pipeline gets the time that it takes."""
+        self._progress_at = self.now
+        self._backoff.reset()
+
+    def note_write(self) -> None:
+        """Notes that the cluster has answered a write, so that it certainly serves."""
+        self._pin.served_at = self.now
+        self.note_progress()
+
+    def exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        """Sends commands once, over the link that `link` has just found."""
+        return (yield from self._step(Exchange(commands)))
+
+    def link(self) -> Steps[None]:
+        """Finds a node if there is no link, or raises `NoRouteError`."""
+        if self._address is not None and self.now - self._asked_at > MEMBERS_INTERVAL_US:
+            yield from self._greet(self._address, [])
+        while self._address is None or self.moves != self._pin.moves:
+            yield from self._connect()
+
+    def move_on(self, trouble: object) -> Steps[None]:
+        """Leaves the present node, and pauses.
+
+        Raises:
+            NoRouteError: the time is over.
+        """
+        if self._address is not None:
+            self._cluster.avoid(self._address)
+            self._search.note_failure(self._address, self.now)
+        self._address = None
+        if (error := self._search.take_error(self._cluster.addresses(), self.now)) is not None:
+            raise NoRouteError(str(error), error)
+        self._check_time(trouble)
+        yield from self._step(Pause(self._backoff.next_us()))
+
+    def _check_time(self, trouble: object, refusal: Exception | None = None) -> None:
+        if self._timeout_us is not None and self.now - self._progress_at >= self._timeout_us:
+            text = f"no node has served for {self._timeout_us / 1e6:g} s; last: {trouble}"
+            raise NoRouteError(text, refusal)
+
+    def _step(self, step: Step) -> Steps[StepResult]:
+        result = yield step
+        self.now = result.now
+        return result
+
+    def _connect(self) -> Steps[None]:
+        """Tries each address once."""
+        refusal = failure = None
+        settings = [self.settings[name] for name in sorted(self.settings)]
+        addresses = self._cluster.addresses()
+        for address in addresses:
+            if failure is not None:
+                self._check_time(failure, refusal)
+            result = yield from self._step(Connect(address))
+            if result.failure is None:
+                self._tells_identity = True
+                result = yield from self._greet(address, settings)
+            failure = result.failure
+            if failure is None:
+                return
+            self._cluster.avoid(address)
+            if result.is_refusal:
+                # Another program may listen at a learned address, as seen from here.
+                if not is_busy(failure) and address in self._cluster.given:
+                    refusal = failure
+            else:
+                self._search.note_failure(address, self.now)
+                if (error := self._search.take_error(addresses, self.now)) is not None:
+                    raise NoRouteError(str(error), error)
+        if refusal is not None:
+            raise NoRouteError(str(refusal), refusal)
+        yield from self.move_on(failure)
+
+    def _greet(self, address: str, settings: list[Words]) -> Steps[StepResult]:
+        """Learns the members from a node, and uses it unless the result has a failure."""
+        self._address = None
+        identity = [[IDENTITY_COMMAND]] if self._tells_identity else []
+        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"], *identity]))
+        if result.failure is None:
+            self._learn(address, result)
+        if result.failure is None:
+            self._address, self._asked_at = address, self.now
+        else:
+            self._cluster.avoid(address)
+        return result
+
+    def _learn(self, address: str, greeting: StepResult) -> None:
+        """Sets the failure of a greeting unless its node serves this client's cluster."""
+        replies = greeting.replies
+        told = replies.pop() if self._tells_identity else replies[-1]
+        if isinstance(told, Exception) and is_of_earlier_release(told):
+            self._tells_identity, told = False, replies[-1]
+        self._pin.suggest(self._cluster.identity, self._cluster.found_at)
+        refusal = next((reply for reply in (*replies, told) if isinstance(reply, Exception)), None)
+        is_too_old = "unknown command" in str(refusal)
+        if refusal is not None and not (is_too_old and told is None):  # no data, so no level
+            greeting.failure = NotExecutedError(_TOO_OLD) if is_too_old else refusal
+            # In a cluster that has served, a node of an earlier level is only behind.
+            greeting.is_refusal = self._pin.cluster is None
+            return
+        objection: str | None = HAS_NO_DATA
+        if (answer := parse_identity_reply(told)) is not None:
+            moves = self._pin.moves
+            objection = self._search.objection(address, answer, self._cluster.addresses(), self.now)
+            if objection is None:
+                # If the pin has just moved, here or in another thread, `link` connects again.
+                self.moves = moves
+                _, self.user, index, *members = replies[-1]
+                members = [each.decode() for each in members]
+                self._cluster.learn(address, answer.cluster, index, members)
+                return
+        greeting.failure = NotExecutedError(f"{address}: {objection}")

@@ -1,0 +1,57 @@
+"""Splits a pipeline into runs: commands that are sent together. One run is under way at a time."""
+
+import enum
+
+from quorate.client.core.pipelines.steps import Words
+from quorate.node.parsing.batches import fits_batch
+from quorate.node.parsing.parser import COMMANDS
+
+MAX_RUN_COMMANDS = 512
+MAX_BATCH_SCRIPTS = 8
+"""A node takes no more at a time, and the rest would be sent again."""
+MAX_BATCH_BYTES = 512 * 1024
+MAX_READS_BYTES = 32 * 1024
+"""The buffers of sockets take this, even if the node waits until its replies are read."""
+_BYTES_PER_WORD = 12  # on the wire; it also keeps a batch within the limit on arguments
+
+
+class Handling(enum.Enum):
+    WRITE = enum.auto()
+    FAST_READ = enum.auto()
+    """Goes into the batch if it stands between writes."""
+    READ = enum.auto()
+    ALONE = enum.auto()
+    """About the connection or the node."""
+
+
+_HANDLING = {
+    name: (
+        (Handling.WRITE if command.is_write or command.run is None else Handling.FAST_READ)
+        if fits_batch(command)
+        else (Handling.READ if command.run is not None else Handling.ALONE)
+    )
+    for name, command in COMMANDS.items()
+} | {b"PING": Handling.READ, b"ECHO": Handling.READ}
+_SCRIPTING = frozenset(name for name, command in COMMANDS.items() if command.is_scripting)
+
+
+def handling_of(words: Words) -> Handling:
+    """Returns how to send a command. An unknown one may be a write of a later release."""
+    return _HANDLING.get(words[0].upper(), Handling.WRITE)
+
+
+def next_run(commands: list[Words], begin: int) -> list[Words]:
+    """Returns the run from a read or a write on: only reads, or a batch that ends with a write."""
+    is_batch = handling_of(commands[begin]) is Handling.WRITE
+    own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
+    end, scripts = begin + 1, 0
+    for position in range(begin, min(len(commands), begin + MAX_RUN_COMMANDS)):
+        words = commands[position]
+        handling = handling_of(words)
+        room -= sum(map(len, words)) + _BYTES_PER_WORD * len(words)
+        scripts += words[0].upper() in _SCRIPTING
+        if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
+            break
+        if handling is own or not is_batch:
+            end = position + 1
+    return commands[begin:end]

@@ -1,0 +1,177 @@
+"""Carries commands to the cluster until they have replies, each kind in the way that is safe."""
+
+import random
+from typing import Any
+
+from quorate.client.core.errors import (
+    Meaning,
+    NotExecutedError,
+    OutcomeUnknownError,
+    ReplyLostError,
+    SessionExpiredError,
+    meaning_of,
+)
+from quorate.client.core.pipelines.failover import NoRouteError, Route, is_busy
+from quorate.client.core.pipelines.known_cluster import BatchSession, KnownCluster
+from quorate.client.core.pipelines.steps import StepResult, Steps, Words
+from quorate.node.parsing.parser import MAX_TOKEN
+
+_UNKNOWN = "the outcome is unknown: each write of this call is executed once or not at all"
+_MOVED = "the cluster was replaced by a restored one, which may lack them"
+
+
+def counted(commands: list[Words]) -> Words:
+    """Returns the commands in a row, each after the number of its words."""
+    row: Words = []
+    for words in commands:
+        row.append(b"%d" % len(words))
+        row += words
+    return row
+
+
+class Courier:
+    """Sends the commands of one connection, and knows what may have become of them."""
+
+    def __init__(self, cluster: KnownCluster, route: Route, rng: random.Random) -> None:
+        self._cluster = cluster
+        self._route = route
+        self._rng = rng
+        self.begin()
+
+    def begin(self) -> None:
+        """Begins a call."""
+        self._has_written = False  # an answered command of the call may have changed something
+        self._is_in_doubt = False  # an unanswered one may have, or may later
+        self._moves = self._route.moves  # of the cluster that the call has used last
+
+    def error_for(self, failure: NoRouteError) -> Exception:
+        """Returns the exception that tells the outcome of a call that ends here."""
+        if self._has_written or self._is_in_doubt:
+            return OutcomeUnknownError(f"{_UNKNOWN} ({failure})")
+        return failure.refusal or NotExecutedError(f"the call was not executed ({failure})")
+
+    def _link(self) -> Steps[None]:
+        """Finds a node. The writes of one call never go to two clusters."""
+        yield from self._route.link()
+        if self._route.moves != self._moves and (self._has_written or self._is_in_doubt):
+            raise NoRouteError(_MOVED)
+        self._moves = self._route.moves
+
+    def _exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        yield from self._link()
+        return (yield from self._route.exchange(commands))
+
+    def read(self, commands: list[Words]) -> Steps[list[Any]]:
+        """Sends commands that may be executed any number of times."""
+        replies: list[Any] = []
+        while True:
+            result = yield from self._exchange(commands[len(replies) :])
+            trouble = result.failure
+            for reply in result.replies:
+                if is_busy(reply):
+                    trouble = reply
+                    break
+                replies.append(reply)
+                self._route.note_progress()
+            if trouble is None:
+                return replies
+            if result.is_refusal:
+                raise NoRouteError(str(trouble), trouble)
+            yield from self._route.move_on(trouble)
+
+    def send_once(self, words: Words) -> Steps[Any]:
+        """Sends a change that no session can carry; again only if it was not executed."""
+        while True:
+            result = yield from self._exchange([words])
+            reply = result.failure or result.replies[0]
+            if result.is_refusal:
+                raise NoRouteError(str(reply), reply)
+            if (result.failure and result.is_sent) or _code(reply) == "UNKNOWN":
+                raise OutcomeUnknownError(f"{_UNKNOWN} ({reply})")
+            if result.failure is None and not is_busy(reply):
+                self._has_written = True
+                self._route.note_progress()
+                return reply
+            yield from self._route.move_on(reply)
+
+    def write(self, commands: list[Words], watched_in: int | None = None) -> Steps[list[Any]]:
+        """Sends commands as a batch of a session.
+
+        Args:
+            commands: the batch.
+            watched_in: for a transaction, `Route.moves` at its `WATCH`. In a later cluster it is
+                not sent, and its reply is that for a watched key that has changed.
+        """
+        yield from self._link()
+        idle = self._cluster.idle_sessions(self._route.user)
+        session = idle.borrow(self._route.now)
+        try:
+            while True:
+                if session is None:
+                    session = yield from self._open_session()
+                replies = yield from self._write_in(session, commands, watched_in)
+                if replies is not None:
+                    return replies
+                session = None
+                if self._is_in_doubt:
+                    raise SessionExpiredError(f"{_UNKNOWN} (its session has expired)")
+        finally:
+            # Also after a cancellation: the next batch has later numbers, and so fences this one.
+            if session is not None:
+                idle.append(session)
+
+    def _open_session(self) -> Steps[BatchSession]:
+        token = self._rng.randint(1, MAX_TOKEN)
+        while True:
+            result = yield from self._exchange([[b"QUORATE.OPEN", b"%d" % token]])
+            reply = result.failure or result.replies[0]
+            if isinstance(reply, int):
+                return BatchSession(reply, token, result.now)
+            yield from self._route.move_on(reply)
+
+    def _write_in(
+        self, session: BatchSession, commands: list[Words], watched_in: int | None
+    ) -> Steps[list[Any] | None]:
+        """Returns the replies; None if the session has expired."""
+        first_seq, session.used_at = session.next_seq, self._route.now
+        session.next_seq += len(commands)
+        replies: list[Any] = []
+        while rest := commands[len(replies) :]:
+            yield from self._link()
+            if watched_in not in {None, self._moves}:
+                return [None]
+            numbers = [b"%d" % n for n in (session.id, session.token, first_seq + len(replies))]
+            result = yield from self._route.exchange([[b"QUORATE.BATCH", *numbers, *counted(rest)]])
+            if result.failure is not None:
+                self._is_in_doubt |= result.is_sent
+                yield from self._route.move_on(result.failure)
+                continue
+            (reply,) = result.replies
+            if isinstance(reply, list):
+                replies += reply[1:]
+                # The node may have submitted the batch twice, and the copy may get further.
+                self._has_written, self._is_in_doubt = True, len(replies) < len(commands)
+                self._route.note_write()
+                continue
+            code = _code(reply)
+            match meaning_of(code):
+                case Meaning.SESSION_EXPIRED:
+                    return None
+                case Meaning.INVALID if code == "EXECUTED":
+                    raise ReplyLostError(f"{reply}; later writes of the call once or not at all")
+                case Meaning.INVALID if not self._is_in_doubt:
+                    return [reply] * len(commands)
+                case Meaning.INVALID | Meaning.SESSION_MISUSED:
+                    raise OutcomeUnknownError(f"{_UNKNOWN} (sending it again was refused: {reply})")
+                case meaning:
+                    self._is_in_doubt |= meaning is Meaning.UNKNOWN
+                    yield from self._route.move_on(reply)
+        return replies
+
+
+def _code(reply: object) -> str:
+    """Returns the code of an error; redis-py removes `ERR` and other codes that it knows."""
+    if not isinstance(reply, Exception):
+        return ""
+    word = str(reply).partition(" ")[0]
+    return word if word.isalpha() and word.isupper() else "ERR"

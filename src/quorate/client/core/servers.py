@@ -1,0 +1,217 @@
+"""Chooses which server to connect to next, and when.
+
+Any server can serve, but through the leader requests take one hop less. So the Clerk goes round its
+list until a server answers, and from there to the leader that this server names. The leader's
+address may be one that this client cannot reach, such as that of a container on a private network.
+Such an address is not tried again until the servers name another one.
+
+The servers themselves give the list, and the newest answer counts. The addresses that the Clerk was
+given (the seeds) are the last resort. They are added to the round in two cases:
+
+- No server on the list can be reached. Then any answer replaces the list, even an older one,
+  because the list may come from a cluster that no longer exists, if its nodes tell no identity.
+- All servers on the list were tried in this round without success.
+
+Servers that could not be reached last time come last in each round.
+"""
+
+import enum
+import random
+from collections.abc import Collection, Sequence
+
+from quorate.client.core.backoff import Backoff
+from quorate.client.core.settings import ClerkSettings
+
+MAX_RESUMPTIONS = 10
+"""How often in a row a server is asked again for a write that timed out there."""
+
+
+class Aim(enum.Enum):
+    """Why the Clerk connects to a server."""
+
+    TURN = enum.auto()
+    """It is the next one in the round."""
+    LEADER = enum.auto()
+    """Another server has named it as the leader."""
+    RESUME = enum.auto()
+    """It may still be working on a write that timed out there."""
+
+
+class ServerChoice:
+    """Goes round the servers, prefers the leader, and pauses after failures.
+
+    Args:
+        seeds: the addresses that the Clerk was given, at least one. The first is tried first.
+        rng: for the jitter of the pauses.
+        settings: for the bounds of the pauses.
+    """
+
+    def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
+        assert seeds, "parse_servers refuses an empty list"
+        self._seeds = tuple(seeds)
+        self._learned: tuple[str, ...] = ()
+        self._learned_as_of = 0
+        self._last = ""  # the server tried last
+        self._tried: set[str] = set()  # in this round, in which each server has one turn
+        self._unreachable: set[str] = set()  # of the seeds and learned ones, when last tried
+        self._has_failed = False  # a server that had answered, since a request last succeeded
+        self._preferred: tuple[str, Aim] | None = None
+        self._resumptions = 0  # since a request last succeeded
+        self._unreachable_leader: str | None = None
+        self._may_skip_wait = True
+        self._backoff = Backoff(
+            minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
+        )
+
+    @property
+    def known(self) -> tuple[str, ...]:
+        """All servers that have a turn if none serves."""
+        return tuple(dict.fromkeys(self._learned + self._seeds))
+
+    @property
+    def seeds(self) -> tuple[str, ...]:
+        return self._seeds
+
+    # ------------------------------------------------------------------ answers of servers
+
+    def forget_cluster(self) -> None:
+        """Forgets the list of servers, because another cluster takes over."""
+        self._learned, self._learned_as_of = (), 0
+        self._unreachable &= {*self._seeds}
+
+    def learn_leader(self, leader: str | None, *, at: str) -> bool:
+        """Notes which server leads.
+
+        Args:
+            leader: its address; None if the server that was asked does not know.
+            at: the server that was asked.
+
+        Returns:
+            Whether to connect to the leader; `take_next` returns it then.
+        """
+        if leader is None or (leader == self._unreachable_leader and leader != at):
+            return False
+        self._unreachable_leader = None
+        if leader == at:
+            return False
+        self._preferred = leader, Aim.LEADER
+        return True
+
+    def learn_servers(self, servers: tuple[str, ...], *, as_of: int, at: str) -> bool:
+        """Notes which servers the cluster has.
+
+        Args:
+            servers: their addresses, preferred ones first; empty if the server does not know.
+            as_of: a number that grows with each change of the members.
+            at: the server that was asked.
+
+        Returns:
+            Whether to leave the server that was asked, because it is no longer on the list.
+        """
+        is_newer = as_of > self._learned_as_of or not self._is_any_reachable(self._learned)
+        if not servers or not is_newer:
+            return False
+        is_removed = at in self._learned and at not in servers
+        self._learned, self._learned_as_of = servers, as_of
+        self._unreachable &= {*servers, *self._seeds}
+        return is_removed
+
+    # ------------------------------------------------------------------ results of connecting
+
+    def mark_reachable(self, server: str) -> None:
+        """Notes that the server has answered, even with an error."""
+        self._unreachable.discard(server)
+
+    def mark_unreachable(self, server: str) -> None:
+        """Notes that the server could not be connected to, or did not answer."""
+        if server in self._learned or server in self._seeds:
+            self._unreachable.add(server)
+
+    def mark_failed(self) -> None:
+        """Notes that a server that had answered could not serve."""
+        self._has_failed = True
+
+    def return_turn(self, server: str) -> None:
+        """Gives a server its turn back, because another one was chosen before it could serve.
+
+        That matters only if a server has failed since a request last succeeded.
+        """
+        if self._has_failed:
+            self._tried.discard(server)
+
+    def mark_leader_unreachable(self, server: str) -> None:
+        """Notes that the server that was named as the leader could not be connected to."""
+        self._unreachable_leader = server
+        if self._preferred == (server, Aim.LEADER):  # another server has named it meanwhile
+            self._preferred = None
+
+    def prefer_to_resume(self, server: str) -> None:
+        """Makes a server the next one, because it may still be working on a write.
+
+        After `MAX_RESUMPTIONS` another server has its turn: this one may hear the leader and not be
+        able to reach it.
+        """
+        if self._resumptions < MAX_RESUMPTIONS:
+            self._resumptions += 1
+            self._preferred = server, Aim.RESUME
+        else:
+            self._resumptions = 0
+
+    def request_succeeded(self) -> None:
+        """Ends the round, and makes the next pause short again."""
+        self._may_skip_wait = True
+        self._has_failed = False
+        self._resumptions = 0
+        self._backoff.reset()
+        if len(self._tried) > 1:
+            self._tried = {self._last}
+
+    # ------------------------------------------------------------------ the next connection
+
+    def take_next(self, attempted: Collection[str] = ()) -> tuple[str, Aim] | None:
+        """Returns the server to connect to now, and why.
+
+        Args:
+            attempted: servers to which an attempt is in progress. They are not returned; None if
+                there is no other one.
+        """
+        choice, self._preferred = self._preferred, None
+        if choice is None or choice[0] in attempted:
+            choice = self._next_in_turn(attempted)
+        if choice is None:
+            return None
+        self._last = choice[0]
+        self._tried.add(self._last)
+        return choice
+
+    def next_wait_us(self) -> int:
+        """Returns how long to wait before the next connection.
+
+        The Clerk connects to a leader just named without waiting, but only once between two
+        successes: servers that name each other must not send it back and forth without a pause.
+        """
+        leads = self._preferred is not None and self._preferred[1] is Aim.LEADER
+        if leads and self._may_skip_wait:
+            self._may_skip_wait = False
+            return 0
+        return self._backoff.next_us()
+
+    def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Aim] | None:
+        servers = self._learned
+        # Servers that do not know yet that they were removed can be reached, but never serve.
+        if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
+            servers = self.known
+        if self._last in servers:
+            following = servers.index(self._last) + 1
+            servers = servers[following:] + servers[:following]
+        servers = tuple(server for server in servers if server not in attempted)
+        # A server that fails each time but answers first must not keep the Clerk from slower ones:
+        # it gets another turn only after all others.
+        if self._tried.issuperset(servers) and not (attempted and self._has_failed):
+            self._tried.clear()
+        untried = [server for server in servers if server not in self._tried]
+        best = [server for server in untried if server not in self._unreachable] or untried
+        return (best[0], Aim.TURN) if best else None
+
+    def _is_any_reachable(self, servers: tuple[str, ...]) -> bool:
+        return not self._unreachable.issuperset(servers)

@@ -1,0 +1,16 @@
+"""`quorate.Redis` and `quorate.asyncio.Redis`: drivers of `core.pipelines` inside redis-py.
+
+Only the class of the pool's connections is replaced, so commands, pipelines, scripts and locks are
+redis-py's own code. Such a connection has no socket. It executes a call completely when redis-py
+sends it, over a *link*, which is an ordinary connection of redis-py to some node.
+"""
+
+_NEEDED = "quorate.Redis needs redis-py 5 or later: pip install 'quorate[redis]'"
+
+try:
+    import redis
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError(_NEEDED, name="redis") from error
+
+if int(redis.__version__.partition(".")[0]) < 5:
+    raise ImportError(f"{_NEEDED}; this is {redis.__version__}")

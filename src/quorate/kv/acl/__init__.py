@@ -1,0 +1,1 @@
+"""The users of a cluster and their permissions, which are replicated state."""

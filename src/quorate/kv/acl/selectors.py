@@ -1,0 +1,162 @@
+"""A selector: commands, and the keys and channels on which a user may run them.
+
+Rules such as `+@read`, `-keys` and `%R~cache:*` build it, as in Redis. Rules on commands are kept
+by name, and the last one that matches decides. So a category includes the commands of later levels.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from functools import cached_property
+
+import msgspec
+from msgspec.structs import replace
+
+from quorate.kv.table.access import CATEGORIES, READ, READ_ALL, WRITE
+from quorate.kv.table.key_patterns import Matcher, compile_pattern
+
+UNKNOWN_NAME = "Unknown command or category name in ACL"
+_SYNTAX = "Syntax error"
+_AFTER_ALL = (
+    "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have "
+    "any effect. Try 'reset{0}' to start with an empty list of {1}"
+)
+_key_rule = re.compile(rb"(?:%(r|w|rw|wr))?~([^\s\0]*)", re.IGNORECASE).fullmatch
+_channel_rule = re.compile(rb"&[^\s\0]*").fullmatch
+_command_rule = re.compile(rb"[+-][!-~]+").fullmatch
+_PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}
+_LONGEST_FIRST_ARGUMENT = 1024
+
+CheckName = Callable[[str], None]
+"""Raises `RuleError` if a rule such as `+get` or `-client|kill` names no command."""
+
+
+class RuleError(ValueError):
+    """A rule is wrong; the text is that of Redis."""
+
+
+class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
+    """By default it allows nothing.
+
+    Attributes:
+        commands: rules in lower case; the first is `+@all` or `-@all`.
+        keys: the rights by pattern; None for all keys.
+        channels: patterns; None for all channels.
+    """
+
+    commands: tuple[str, ...] = ("-@all",)
+    keys: tuple[tuple[bytes, int], ...] | None = ()
+    channels: tuple[bytes, ...] | None = ()
+
+    # ------------------------------------------------------------------ what it allows
+
+    def allows_command(self, name: str, categories: Sequence[str], first_argument: bytes) -> bool:
+        """Whether it allows a call; see `Command.permission`."""
+        if name not in self._decisions:
+            self._decisions[name] = self._decide(name, categories)
+        is_allowed, exceptions = self._decisions[name]
+        return is_allowed or (
+            len(first_argument) <= _LONGEST_FIRST_ARGUMENT and first_argument.lower() in exceptions
+        )
+
+    def _decide(self, name: str, categories: Sequence[str]) -> tuple[bool, set[bytes]]:
+        """Returns whether a command is allowed, and first arguments as in `+select|0`."""
+        subjects = {"@all", name, name.partition("|")[0], *(f"@{each}" for each in categories)}
+        exceptions: set[bytes] = set()
+        for rule in reversed(self.commands):
+            if rule[1:] in subjects:
+                return rule[0] == "+", exceptions
+            if rule.startswith(f"+{name}|"):
+                exceptions.add(rule.rpartition("|")[2].encode())
+        return False, exceptions
+
+    @cached_property
+    def _decisions(self) -> dict[str, tuple[bool, set[bytes]]]:
+        return {}
+
+    def allows_key(self, key: bytes, needed: int) -> bool:
+        """Whether one pattern gives all these rights on a key."""
+        if needed == READ_ALL:
+            return self.keys is None or any(
+                pattern == b"*" and rights & READ for pattern, rights in self.keys
+            )
+        for matches, rights in self._patterns:
+            if rights & needed == needed and matches(key):
+                return True
+        return self.keys is None
+
+    @cached_property
+    def _patterns(self) -> list[tuple[Matcher, int]]:
+        return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
+
+    # ------------------------------------------------------------------ rules
+
+    def with_rule(self, rule: bytes, check_name: CheckName | None) -> "Selector":
+        """Returns a selector that has one more rule.
+
+        Raises:
+            RuleError: the rule is wrong.
+        """
+        match rule.lower():
+            case b"allkeys" | b"~*":
+                return replace(self, keys=None)
+            case b"resetkeys":
+                return replace(self, keys=())
+            case b"allchannels" | b"&*":
+                return replace(self, channels=None)
+            case b"resetchannels":
+                return replace(self, channels=())
+            case b"allcommands" | b"+@all":
+                return replace(self, commands=("+@all",))
+            case b"nocommands" | b"-@all":
+                return replace(self, commands=("-@all",))
+            case _ if rule.startswith((b"~", b"%")):
+                return self._with_keys(rule)
+            case _ if rule.startswith(b"&"):
+                return self._with_channels(rule)
+            case _ if rule.startswith((b"+", b"-")):
+                return self._with_commands(rule, check_name)
+            case _:
+                raise RuleError(_SYNTAX)
+
+    def _with_keys(self, rule: bytes) -> "Selector":
+        if self.keys is None:
+            raise RuleError(_AFTER_ALL.format("keys", "patterns"))
+        found = _key_rule(rule)
+        if found is None:
+            raise RuleError(_SYNTAX)
+        letters, pattern, keys = (found[1] or b"rw").lower(), found[2], dict(self.keys)
+        keys[pattern] = keys.get(pattern, 0) | READ * (b"r" in letters) | WRITE * (b"w" in letters)
+        return replace(self, keys=tuple(keys.items()))
+
+    def _with_channels(self, rule: bytes) -> "Selector":
+        if self.channels is None:
+            raise RuleError(_AFTER_ALL.format("channels", "channels"))
+        if not _channel_rule(rule):
+            raise RuleError(_SYNTAX)
+        return replace(self, channels=tuple(dict.fromkeys((*self.channels, rule[1:]))))
+
+    def _with_commands(self, rule: bytes, check_name: CheckName | None) -> "Selector":
+        if not _command_rule(rule):
+            raise RuleError(UNKNOWN_NAME)
+        text = rule.decode().lower()
+        subject = text[1:]
+        if subject.startswith("@"):
+            if subject[1:] not in CATEGORIES:
+                raise RuleError(UNKNOWN_NAME)
+        elif check_name is not None:
+            check_name(text)
+        kept = [old for old in self.commands if not f"{old[1:]}|".startswith(f"{subject}|")]
+        return replace(self, commands=(*kept, text))
+
+    def describe(self) -> dict[str, bytes]:
+        """Returns its rules on `commands`, `keys` and `channels`."""
+        keys = [(b"*", READ | WRITE)] if self.keys is None else self.keys
+        channels = [b"*"] if self.channels is None else self.channels
+        return {
+            "commands": " ".join(self.commands).encode(),
+            "keys": b" ".join(_PREFIXES[rights] + pattern for pattern, rights in keys),
+            "channels": b" ".join(b"&" + pattern for pattern in channels),
+        }
+
+
+EVERYTHING = Selector(("+@all",), None, None)

@@ -1,0 +1,184 @@
+"""The users of a cluster, and whether one may run a command. They are replicated state.
+
+Requests name their user by an id that is never used again. So the commands of a deleted user do not
+get the rights of a new one with the same name.
+
+Nothing here changes in place (`user_changes` makes new objects), so a snapshot needs no copy.
+"""
+
+import hashlib
+import hmac
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from quorate.kv.acl.selectors import EVERYTHING, Selector
+from quorate.kv.errors import CommandError
+from quorate.kv.table.access import ANY, UsedKeys
+from quorate.kv.table.definition import Command
+from quorate.slices import pause_point
+
+USERS_LEVEL: Final = 4
+"""Before this level a cluster has only the user `default`, and entries are not checked."""
+
+DEFAULT_NAME = b"default"
+DEFAULT_ID: Final = "0"
+ANONYMOUS: Final = ""
+"""In place of an id: a client without a login. It is `default` while that needs no password."""
+
+_NO_HASH = bytes(64)
+_KEYS_PER_PAUSE: Final = 64
+
+
+def hash_password(password: bytes) -> bytes:
+    """Returns SHA-256 in hexadecimal, as in Redis, so that its users can be copied."""
+    return hashlib.sha256(password).hexdigest().encode()
+
+
+class NoLoginError(CommandError):
+    """The client has to log in first."""
+
+    def __init__(self) -> None:
+        super().__init__("Authentication required.", code="NOAUTH")
+
+
+class DeniedError(CommandError):
+    """A user lacks a permission.
+
+    Attributes:
+        command: the name of the command.
+        key: the one that is not allowed; None if the command is not.
+    """
+
+    def __init__(self, user: bytes, command: str, key: bytes | None = None) -> None:
+        name = user.decode(errors="replace")
+        of_command = f"User {name} has no permissions to run the '{command}' command"
+        super().__init__(
+            of_command if key is None else "No permissions to access a key", code="NOPERM"
+        )
+        self.command = command
+        self.key = key
+
+
+class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """By default it can neither log in nor run a command.
+
+    Attributes:
+        id: a number, as requests carry it.
+        name: by which it logs in.
+        is_enabled: whether it can log in.
+        passwords: their hashes; None if any password will do.
+        selectors: a call is allowed if one of them allows its command and all its keys. Rules
+            without brackets change the first.
+        sanitizes: a flag of Redis that is only shown.
+    """
+
+    id: str
+    name: bytes
+    is_enabled: bool = False
+    passwords: tuple[bytes, ...] | None = ()
+    selectors: tuple[Selector, ...] = (Selector(),)
+    sanitizes: bool = True
+
+    def check(self, command: Command, words: list[bytes]) -> None:
+        """Raises `DeniedError` unless this call is allowed."""
+        name, categories = command.permission(words)
+        self.require(
+            name, categories, words[1] if len(words) > 1 else b"", command.used_keys(words)
+        )
+
+    def require(
+        self, name: str, categories: Sequence[str], first_argument: bytes, keys: UsedKeys
+    ) -> None:
+        """Raises `DeniedError` unless a command of this name is allowed on these keys."""
+        furthest = -1
+        for selector in self.selectors:
+            if selector.allows_command(name, categories, first_argument):
+                for position, (key, rights) in enumerate(keys):
+                    if position % _KEYS_PER_PAUSE == _KEYS_PER_PAUSE - 1:
+                        pause_point()
+                    if not selector.allows_key(key, rights):
+                        furthest = max(furthest, position)
+                        break
+                else:
+                    return
+        raise DeniedError(self.name, name, None if furthest < 0 else keys[furthest][0])
+
+    def check_watched(self, key: bytes) -> None:
+        """Raises `DeniedError` unless the user may learn whether a key exists or has changed."""
+        if not any(selector.allows_key(key, ANY) for selector in self.selectors):
+            raise DeniedError(self.name, "watch", key)
+
+
+_DEFAULT = User(DEFAULT_ID, DEFAULT_NAME, is_enabled=True, passwords=None, selectors=(EVERYTHING,))
+
+
+class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
+    """All users. At first there is only `default`, which needs no password and may do everything.
+
+    Attributes:
+        default: the user that cannot be deleted.
+        others: in the order of their names.
+        last_id: of the newest user.
+        index: of the entry that changed them last; 0 if none has.
+    """
+
+    default: User = _DEFAULT
+    others: tuple[User, ...] = ()
+    last_id: int = 0
+    index: int = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether clients need no login."""
+        return self.default.is_enabled and self.default.passwords is None
+
+    @cached_property
+    def by_name(self) -> dict[bytes, User]:
+        return {user.name: user for user in (self.default, *self.others)}
+
+    @cached_property
+    def by_id(self) -> dict[str, User]:
+        """With `ANONYMOUS`, if clients need no login."""
+        anonymous = {ANONYMOUS: self.default} if self.is_open else {}
+        return {user.id: user for user in self.by_name.values()} | anonymous
+
+    @cached_property
+    def unrestricted(self) -> set[str]:
+        """The ids of those that may do everything, so that their commands need no check."""
+        return {
+            user_id
+            for user_id, user in self.by_id.items()
+            if any(
+                each.commands == EVERYTHING.commands and each.keys is None
+                for each in user.selectors
+            )
+        }
+
+    def find(self, user_id: str) -> User:
+        """Returns the user of a request.
+
+        Raises:
+            NoLoginError: it was deleted, or the client needs a login.
+        """
+        user = self.by_id.get(user_id)
+        if user is None:
+            raise NoLoginError
+        return user
+
+    def authenticate(self, name: bytes, password: bytes) -> User | None:
+        """Returns the user if it may log in with this password.
+
+        The password is hashed and compared with every hash in full, even if there is no such user.
+        """
+        given, user = hash_password(password), self.by_name.get(name)
+        hashes = () if user is None else user.passwords
+        matches = sum(hmac.compare_digest(given, each) for each in hashes or (_NO_HASH,))
+        return (
+            user if user is not None and user.is_enabled and (matches or hashes is None) else None
+        )
+
+
+FIRST_USERS = Users()

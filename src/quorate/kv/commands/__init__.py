@@ -1,0 +1,1 @@
+"""The commands on data, one module or folder for each family. `sets` is a short example."""

@@ -1,0 +1,27 @@
+"""Commands that have nothing to do with the data, as transactions and scripts execute them."""
+
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.protocol.replies import OK, Reply, SimpleString
+
+CONSTANTS = Family("connection")
+
+
+@CONSTANTS.command("ECHO message", "fast", "")
+def echo(_: Call, message: bytes) -> Reply:
+    return message
+
+
+@CONSTANTS.command("PING [message]", "fast", "")
+def ping(_: Call, *message: bytes) -> Reply:
+    return message[0] if message else SimpleString("PONG")
+
+
+@CONSTANTS.command("SELECT index", "fast", "")
+def select(_: Call, __: int) -> Reply:
+    return OK
+
+
+@CONSTANTS.command("UNWATCH", "fast", "")
+def unwatch(_: Call) -> Reply:
+    return OK

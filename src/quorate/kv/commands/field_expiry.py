@@ -1,0 +1,216 @@
+"""The commands on times to live of single fields of a hash. Each answers a number per field."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from quorate.kv.commands.members import check_additions, pay_for_changes
+from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import string_parts
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import parse_at_least
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.replies import Reply
+
+FIELD_EXPIRY = Family("hash", "Fields that expire")
+_command = partial(FIELD_EXPIRY.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+_FIELDS: Final = "FIELDS numfields field [field ...]"
+_IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"
+LATEST_FIELD_DEADLINE_MS: Final = 2**46 - 1
+_SECOND_MS: Final = 1000
+_READ_STEPS: Final = 8
+_CHANGE_STEPS: Final = 20
+
+_NO_FIELD: Final = -2
+_NO_DEADLINE: Final = -1
+_UNCHANGED: Final = 0
+_CHANGED: Final = 1
+_REMOVED: Final = 2
+
+
+def _parse_fields(
+    words: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
+) -> tuple[bytes, ...]:
+    if words[0].upper() != b"FIELDS":
+        raise CommandError("Mandatory argument FIELDS is missing or not at the right position")
+    if parse_at_least(words[1], 1, wrong_number) != len(words) - 2:
+        raise CommandError("The `numfields` parameter must match the number of arguments")
+    return words[2:]
+
+
+def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
+    """Returns the names, with pause points."""
+    return chain.from_iterable(string_parts(names))
+
+
+def _pay_for_changes(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
+    call.spend(_CHANGE_STEPS * len(names))
+    pay_for_changes(call, fields, len(names), total_length(names))
+
+
+def _deadline(call: Call, fields: Hash, field: bytes) -> int:
+    """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
+    deadline_ms = fields.deadline(field)
+    if deadline_ms is None:
+        return _NO_FIELD if fields.get(field) is None else _NO_DEADLINE
+    return deadline_ms if deadline_ms > call.keyspace.clock.now_ms else _NO_FIELD
+
+
+def _origin_ms(call: Call) -> int:
+    """Returns the time of `Clock` at which the dates of clients begin."""
+    return -call.keyspace.clock.shift_ms
+
+
+def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit_ms: int) -> Reply:
+    """Returns how long after `start_ms` fields expire, rounded up."""
+    fields, names = call.collection(key, Hash), _parse_fields(words)
+    call.spend(_READ_STEPS * len(names))
+    return [
+        each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
+        for each in map(partial(_deadline, call, fields), _each(names))
+    ]
+
+
+@_command(
+    f"HTTL key {_FIELDS}",
+    "readonly fast",
+    "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
+)
+def httl(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, call.time_ms, _SECOND_MS)
+
+
+@_command(f"HPTTL key {_FIELDS}", "readonly fast", "As `HTTL`, in milliseconds.")
+def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, call.time_ms, 1)
+
+
+@_command(
+    f"HEXPIRETIME key {_FIELDS}",
+    "readonly fast",
+    "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
+)
+def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, _origin_ms(call), _SECOND_MS)
+
+
+@_command(f"HPEXPIRETIME key {_FIELDS}", "readonly fast", "As `HEXPIRETIME`, in milliseconds.")
+def hpexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _times(call, key, words, _origin_ms(call), 1)
+
+
+def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
+    if old_ms == _NO_DEADLINE:  # later than any time
+        return condition not in {b"XX", b"GT"}
+    if condition == b"GT":
+        return new_ms > old_ms
+    return new_ms < old_ms if condition == b"LT" else condition != b"NX"
+
+
+def _check_growth(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
+    """Refuses deadlines for these fields if they would not fit."""
+    if call.keyspace.max_memory:
+        existing = [name for name in _each(names) if fields.get(name) is not None]
+        check_additions(call, fields.deadlines or SortedSet(), existing, total_length(existing))
+
+
+def _expire(
+    call: Call, command: str, words: tuple[bytes, ...], start_ms: int, unit_ms: int
+) -> Reply:
+    """Lets fields expire some time after `start_ms`. The words begin with the key."""
+    key = words[0]
+    fields = call.collection(key, Hash)
+    deadline_ms = start_ms + parse_integer(words[1]) * unit_ms
+    if deadline_ms < start_ms:
+        raise CommandError("invalid expire time, must be >= 0")
+    if deadline_ms - _origin_ms(call) > LATEST_FIELD_DEADLINE_MS:
+        raise CommandError(f"invalid expire time in '{command}' command")
+    condition = words[2].upper()
+    rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]
+    names = _parse_fields(rest, "Parameter `numFields` should be greater than 0")
+    _pay_for_changes(call, fields, names)
+    if deadline_ms > call.time_ms:
+        _check_growth(call, fields, names)
+    results: list[int] = []
+    has_changed = False
+    for name in _each(names):
+        old_ms = _deadline(call, fields, name)
+        if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
+            results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
+            continue
+        if not has_changed:
+            call.database.prepare_change(key, fields)
+            has_changed = True
+        if deadline_ms > call.time_ms:
+            fields.set_deadline(name, deadline_ms)
+            results.append(_CHANGED)
+        else:
+            fields.pop(name)
+            results.append(_REMOVED)
+    if has_changed:
+        call.database.update(key, fields)
+    return results
+
+
+@_command(
+    f"HEXPIRE key seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "Lets fields expire, with conditions as for `EXPIRE`. Answers for each field 1, or 2 if it is "
+    "removed at once, 0 if the condition is not met, -2 if it does not exist.",
+)
+def hexpire(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hexpire", words, call.time_ms, _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIRE key milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, in milliseconds.",
+)
+def hpexpire(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hpexpire", words, call.time_ms, 1)
+
+
+@_command(
+    f"HEXPIREAT key unix-time-seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in seconds since 1970.",
+)
+def hexpireat(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hexpireat", words, _origin_ms(call), _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIREAT key unix-time-milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in milliseconds since 1970.",
+)
+def hpexpireat(call: Call, *words: bytes) -> Reply:
+    return _expire(call, "hpexpireat", words, _origin_ms(call), 1)
+
+
+@_command(
+    f"HPERSIST key {_FIELDS}",
+    "write fast",
+    "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
+)
+def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
+    fields, names = call.collection(key, Hash), _parse_fields(words)
+    _pay_for_changes(call, fields, names)
+    if all(_deadline(call, fields, name) < 0 for name in _each(names)):
+        return [_deadline(call, fields, name) for name in _each(names)]
+    call.database.prepare_change(key, fields)
+    results: list[int] = []
+    for name in _each(names):
+        old_ms = _deadline(call, fields, name)
+        if old_ms > 0:
+            fields.set_deadline(name, None)
+        results.append(_CHANGED if old_ms > 0 else old_ms)
+    call.database.update(key, fields)
+    return results

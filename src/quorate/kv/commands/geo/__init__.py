@@ -1,0 +1,1 @@
+"""The geo commands. A position is a score of a sorted set."""

@@ -1,0 +1,99 @@
+"""The commands on positions of single members. A position is a score of a sorted set."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from quorate.kv.commands.geo.areas import distance_m
+from quorate.kv.commands.geo.geohash import position_of, score_at, standard_geohash
+from quorate.kv.commands.geo.options import parse_position, parse_unit_m
+from quorate.kv.commands.sorted_sets.basic import zadd
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import syntax_error
+from quorate.protocol.doubles import format_double
+from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
+from quorate.slices import in_parts, pause_point
+
+GEO = Family("geo", "Positions on the earth")
+geo_command = partial(GEO.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+POSITION_STEPS = 30
+"""To turn a position from text into a score, or back."""
+FURTHER_POSITION_STEPS = 20
+"""What level 7 adds to that."""
+POSITIONS_PER_PART = 256
+POSITION_BYTES = 44
+"""Of both coordinates in a reply."""
+
+
+def distance_reply(distance: float) -> bytes:
+    """Returns four decimals. As in Redis, the product is rounded, not the exact number."""
+    return b"%d.%04d" % divmod(round(distance * 10_000), 10_000)
+
+
+def position_reply(score: float) -> Reply:
+    return [DoubleText((b"%.17f" % each).rstrip(b"0").rstrip(b".")) for each in position_of(score)]
+
+
+def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
+    """Yields the score of each member, with pause points."""
+    places = call.collection(key, SortedSet)
+    call.spend(POSITION_STEPS * len(members))
+    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(members))
+    call.check_reply(POSITION_BYTES * len(members))
+    for part in in_parts(members, POSITIONS_PER_PART):
+        yield from map(places.get, part)
+
+
+@geo_command(
+    "GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
+    "write denyoom",
+    "Adds members with positions to a sorted set, or moves them. Answers how many of them are new.",
+)
+def geoadd(call: Call, key: bytes, *words: bytes) -> Reply:
+    call.spend(POSITION_STEPS * len(words) // 3)
+    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(words) // 3)
+    first, options = 0, set()
+    while first < len(words) and (option := words[first].upper()) in {b"NX", b"XX", b"CH"}:
+        pause_point()
+        options.add(option)
+        first += 1
+    if (len(words) - first) % 3 or options >= {b"NX", b"XX"}:
+        raise syntax_error()
+    pairs = [*words[:first]]
+    for starts in in_parts(range(first, len(words), 3), POSITIONS_PER_PART):
+        for start in starts:
+            longitude, latitude, member = words[start : start + 3]
+            pairs += format_double(score_at(parse_position(longitude, latitude))), member
+    return zadd(call, key, *pairs)
+
+
+@geo_command(
+    "GEOPOS key [member ...]", "readonly", "Longitude and latitude of each member, or nil."
+)
+def geopos(call: Call, key: bytes, *members: bytes) -> Reply:
+    scores = _scores(call, key, members)
+    return [NULL_ARRAY if score is None else position_reply(score) for score in scores]
+
+
+@geo_command("GEOHASH key [member ...]", "readonly", "The standard geohash of each member, or nil.")
+def geohash(call: Call, key: bytes, *members: bytes) -> Reply:
+    scores = _scores(call, key, members)
+    return [None if score is None else standard_geohash(position_of(score)) for score in scores]
+
+
+@geo_command(
+    "GEODIST key member1 member2 [M | KM | FT | MI]",
+    "readonly",
+    "The distance between two members, by default in metres; nil if one is missing.",
+)
+def geodist(call: Call, key: bytes, first: bytes, second: bytes, *unit: bytes) -> Reply:
+    if len(unit) > 1:
+        raise syntax_error()
+    unit_m = parse_unit_m(unit[0]) if unit else 1.0
+    one, other = _scores(call, key, (first, second))
+    if one is None or other is None:
+        return None
+    return distance_reply(distance_m(position_of(one), position_of(other)) / unit_m)

@@ -1,0 +1,134 @@
+"""The arguments of the commands on positions, checked in the order in which Redis checks them."""
+
+from quorate.kv.commands.geo.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_of
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.errors import CommandError
+from quorate.kv.table.parsing import syntax_error
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.doubles import parse_double
+from quorate.slices import pause_point
+
+_UNITS_M = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
+
+# The options of each kind of search, with the number of their arguments.
+_DETAILS = (b"WITHDIST", b"WITHHASH", b"WITHCOORD")
+RADIUS_OPTIONS = dict.fromkeys((*_DETAILS, b"ANY", b"ASC", b"DESC"), 0) | {b"COUNT": 1}
+RADIUS_STORE_OPTIONS = RADIUS_OPTIONS | {b"STORE": 1, b"STOREDIST": 1}
+SEARCH_OPTIONS = RADIUS_OPTIONS | {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
+SEARCH_STORE_OPTIONS = SEARCH_OPTIONS | {b"STOREDIST": 0}
+
+_CENTRES = frozenset({b"FROMMEMBER", b"FROMLONLAT"})
+_SHAPES = frozenset({b"BYRADIUS", b"BYBOX"})
+
+
+def _number(word: bytes, error: str = "value is not a valid float") -> float:
+    number = parse_double(word)
+    if number is None:
+        raise CommandError(error)
+    return number
+
+
+def parse_position(longitude: bytes, latitude: bytes) -> Position:
+    east, north = _number(longitude), _number(latitude)
+    if abs(east) > MAX_LONGITUDE or abs(north) > MAX_LATITUDE:
+        raise CommandError(f"invalid longitude,latitude pair {east:f},{north:f}")
+    return east, north
+
+
+def parse_unit_m(word: bytes) -> float:
+    unit_m = _UNITS_M.get(word.upper())
+    if unit_m is None:
+        raise CommandError("unsupported unit provided. please use M, KM, FT, MI")
+    return unit_m
+
+
+class Search:
+    """What a search asks for.
+
+    Attributes:
+        places: the sorted set to search.
+        destination: the key for the result; None to answer it.
+        given: the names of all options of the call.
+        centre: see `Area`.
+        lengths: see `Area`.
+        unit_m: of the lengths and of the distances in the result.
+        count: the most members in the result; None for all.
+        order: `ASC`, `DESC` or empty.
+        stores_distances: as scores, instead of positions.
+    """
+
+    def __init__(self, places: SortedSet, destination: bytes | None = None) -> None:
+        self.places = places
+        self.destination = destination
+        self.given: set[bytes] = set()
+        self.centre: Position = (0.0, 0.0)
+        self.lengths = [0.0]
+        self.unit_m = 1.0
+        self.count: int | None = None
+        self.order = b""
+        self.stores_distances = False
+
+    @property
+    def has_details(self) -> bool:
+        return not self.given.isdisjoint(_DETAILS)
+
+    def parse(self, command: str, options: dict[bytes, int], words: tuple[bytes, ...]) -> None:
+        """Reads all options, and checks that they fit together."""
+        position = 0
+        while position < len(words):
+            pause_point()
+            name = words[position].upper()
+            end = position + 1 + options.get(name, 0)
+            self.given.add(name)
+            if (
+                name not in options
+                or end > len(words)
+                or self.given >= _CENTRES
+                or self.given >= _SHAPES
+            ):
+                raise syntax_error()
+            self.set_option(name, *words[position + 1 : end])
+            position = end
+        is_search = b"BYBOX" in options
+        if self.destination is not None and self.has_details:
+            subject = command if is_search else f"STORE option in {command}"
+            raise CommandError(
+                f"{subject} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            )
+        if is_search and self.given.isdisjoint(_CENTRES):
+            raise CommandError(
+                f"exactly one of FROMMEMBER or FROMLONLAT can be specified for {command}"
+            )
+        if is_search and self.given.isdisjoint(_SHAPES):
+            raise CommandError(f"exactly one of BYRADIUS and BYBOX can be specified for {command}")
+        if b"ANY" in self.given and self.count is None:
+            raise CommandError("the ANY argument requires COUNT argument")
+
+    def set_option(self, name: bytes, *words: bytes) -> None:
+        match name:
+            case b"ASC" | b"DESC":
+                self.order = name
+            case b"COUNT":
+                self.count = parse_integer(words[0])
+                if self.count <= 0:
+                    raise CommandError("COUNT must be > 0")
+            case b"STORE" | b"STOREDIST":
+                self.destination = words[0] if words else self.destination
+                self.stores_distances = name == b"STOREDIST"
+            case b"FROMLONLAT":
+                self.centre = parse_position(*words)
+            case b"FROMMEMBER" if len(self.places):
+                score = self.places.get(words[0])
+                if score is None:
+                    raise CommandError("could not decode requested zset member")
+                self.centre = position_of(score)
+            case b"BYRADIUS":
+                self._set_lengths(["radius"], words)
+            case b"BYBOX":
+                self._set_lengths(["width", "height"], words)
+
+    def _set_lengths(self, names: list[str], words: tuple[bytes, ...]) -> None:
+        self.lengths = [_number(words[n], f"need numeric {name}") for n, name in enumerate(names)]
+        if min(self.lengths) < 0:
+            raise CommandError(f"{' or '.join(reversed(names))} cannot be negative")
+        self.unit_m = parse_unit_m(words[-1])

@@ -1,0 +1,250 @@
+"""The commands that find the members of a sorted set within a circle or a box."""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+from operator import itemgetter
+
+from quorate.kv.commands.geo.areas import Area
+from quorate.kv.commands.geo.basic import (
+    FURTHER_POSITION_STEPS,
+    POSITION_BYTES,
+    POSITION_STEPS,
+    POSITIONS_PER_PART,
+    distance_reply,
+    geo_command,
+    position_reply,
+)
+from quorate.kv.commands.geo.geohash import position_of
+from quorate.kv.commands.geo.options import (
+    RADIUS_OPTIONS,
+    RADIUS_STORE_OPTIONS,
+    SEARCH_OPTIONS,
+    SEARCH_STORE_OPTIONS,
+    Search,
+)
+from quorate.kv.commands.sorted_sets.results import STORE_STEPS, read_entries, store
+from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score_of
+from quorate.kv.parts import sorted_in_parts
+from quorate.kv.table.access import READ, WRITE, UsedKeys
+from quorate.kv.table.context import Call
+from quorate.protocol.replies import Reply
+from quorate.slices import PART_ITEMS, in_parts, pause_point
+
+_command = partial(geo_command, is_slow=True)
+
+_BATCH = 32
+"""A cell with more members is divided, so that its parts outside of the area are skipped."""
+_MAX_DIVIDED_DEPTH = 24
+
+_AREA_STEPS = 300
+_WORD_STEPS = 15
+_CELL_STEPS = 80
+_CIRCLE_STEPS = 25
+_BOX_STEPS = 40
+"""To test one member."""
+_DETAIL_STEPS = 12
+_SORT_STEPS = 4
+_FURTHER_STEPS = 15
+"""What level 7 adds for a member that is tested, and for one that is ordered."""
+_DETAIL_BYTES = POSITION_BYTES + 32
+_ROW_BYTES = 320
+"""Half of the memory of a result with its position, which is far more than it has encoded."""
+
+_Match = tuple[float, bytes, float]
+"""Distance in metres, member and score."""
+
+_UNIT = "<M | KM | FT | MI>"
+_DETAILS = "[WITHCOORD] [WITHDIST] [WITHHASH]"
+_RADIUS = f"radius {_UNIT} {_DETAILS} [COUNT count [ANY]] [ASC | DESC]"
+_STORE = "[STORE key | STOREDIST key]"
+_SEARCH = (
+    "<FROMMEMBER member | FROMLONLAT longitude latitude> "
+    f"<BYRADIUS radius {_UNIT} | BYBOX width height {_UNIT}> [ASC | DESC] [COUNT count [ANY]]"
+)
+
+
+def _search_in(
+    call: Call, key: bytes, words: tuple[bytes, ...], destination: bytes | None = None
+) -> Search:
+    """Returns a search that has yet to parse these words."""
+    call.spend_from_level_7(_AREA_STEPS + _WORD_STEPS * len(words))
+    return Search(call.collection(key, SortedSet), destination)
+
+
+def _ranks(call: Call, places: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
+    """Yields ranges of ranks that together have all members in an area."""
+    cells = area.cells()[::-1]
+    while cells:
+        cell = cells.pop()
+        call.spend(_CELL_STEPS)
+        start, stop = map(places.rank, cell.scores)
+        if start == stop or not area.may_overlap(cell):
+            continue
+        if stop - start > _BATCH and cell.depth <= _MAX_DIVIDED_DEPTH:
+            cells += reversed(cell.quarters())
+        else:
+            for first in range(start, stop, _BATCH):
+                yield first, min(first + _BATCH, stop)
+
+
+def _matches(call: Call, places: SortedSet, area: Area) -> Iterator[_Match]:
+    steps = (_BOX_STEPS if area.is_box else _CIRCLE_STEPS) + call.counts_all_work * _FURTHER_STEPS
+    for start, stop in _ranks(call, places, area):
+        for entry in read_entries(call, places, start, stop, steps):
+            score = score_of(entry)
+            distance_m = area.distance_within_m(position_of(score))
+            if distance_m is not None:
+                yield distance_m, member_of(entry), score
+
+
+def _run(call: Call, search: Search) -> Reply:
+    takes_any = b"ANY" in search.given
+    matches = _matches(call, search.places, Area(search.centre, search.lengths, search.unit_m))
+    count = min(search.count or len(search.places), len(search.places))
+    if takes_any:
+        matches = islice(matches, count)
+    if search.order or (search.count and not takes_any):
+        found = _first_by_distance(call, matches, count, is_descending=search.order == b"DESC")
+    else:
+        found = [*matches]
+    if search.destination is None:
+        return _answer(call, search, found)
+    call.spend((_SORT_STEPS + STORE_STEPS) * len(found))
+    scores = {
+        member: distance_m / search.unit_m if search.stores_distances else score
+        for distance_m, member, score in _taken(found)
+    }
+    return store(call, search.destination, entries_of(scores))
+
+
+def _first_by_distance(
+    call: Call, matches: Iterator[_Match], count: int, *, is_descending: bool
+) -> list[_Match]:
+    """Returns the nearest or farthest matches; it never holds many more than these."""
+    key = _negated_distance if is_descending else itemgetter(0)
+    found: list[_Match] = []
+    while more := [*islice(matches, max(count, PART_ITEMS))]:
+        call.spend_from_level_7(_FURTHER_STEPS * len(more))
+        found = sorted_in_parts(found + more, key=key)
+        del found[count:]
+    return found
+
+
+def _negated_distance(match: _Match) -> float:
+    return -match[0]
+
+
+def _taken(found: list[_Match]) -> Iterator[_Match]:
+    """Yields the matches in order and frees them, with pause points."""
+    found.reverse()
+    while found:
+        if len(found) % POSITIONS_PER_PART == 0:
+            pause_point()
+        yield found.pop()
+
+
+def _answer(call: Call, search: Search, found: list[_Match]) -> Reply:
+    size = sum(len(member) for part in in_parts(found) for _, member, _ in part)
+    call.check_reply(size + search.has_details * _DETAIL_BYTES * len(found))
+    if not search.has_details:
+        return [member for _, member, _ in _taken(found)]
+    has_positions = b"WITHCOORD" in search.given
+    if has_positions and call.counts_all_work:
+        call.check_reply(size + _ROW_BYTES * len(found))
+    call.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
+    call.spend_from_level_7(len(found) * FURTHER_POSITION_STEPS * has_positions)
+    rows: list[Reply] = []
+    for distance_m, member, score in _taken(found):
+        row: list[Reply] = [member]
+        if b"WITHDIST" in search.given:
+            row.append(distance_reply(distance_m / search.unit_m))
+        if b"WITHHASH" in search.given:
+            row.append(int(score))
+        if has_positions:
+            row.append(position_reply(score))
+        rows.append(row)
+    return rows
+
+
+@_command(
+    f"GEOSEARCH key {_SEARCH} {_DETAILS}",
+    "readonly",
+    "The members within a circle or box. COUNT takes the nearest, or with ANY the first found.",
+)
+def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
+    search = _search_in(call, key, words)
+    search.parse("GEOSEARCH", SEARCH_OPTIONS, words)
+    return _run(call, search)
+
+
+@_command(
+    f"GEOSEARCHSTORE destination source {_SEARCH} [STOREDIST]",
+    "write denyoom",
+    "Stores the members that GEOSEARCH finds, with positions or distances. Answers their number.",
+    keys="w r",
+)
+def geosearchstore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
+    search = _search_in(call, source, words, destination)
+    search.parse("GEOSEARCHSTORE", SEARCH_STORE_OPTIONS, words)
+    return _run(call, search)
+
+
+# ---------------------------------------------------------------------- the older forms
+
+
+def _radius_keys(first_option: int, words: list[bytes]) -> UsedKeys:
+    used = [(words[1], READ)]
+    options = iter(words[first_option:])
+    for word in options:
+        pause_point()
+        if word.upper() in {b"STORE", b"STOREDIST"}:
+            used += [(key, WRITE) for key in islice(options, 1)]
+    return used
+
+
+def _around_position(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
+    search = _search_in(call, key, words)
+    search.set_option(b"FROMLONLAT", *words[:2])
+    search.set_option(b"BYRADIUS", *words[2:4])
+    search.parse("GEORADIUS", options, words[4:])
+    return _run(call, search)
+
+
+def _around_member(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
+    search = _search_in(call, key, words)
+    if len(search.places):  # else Redis does not check the radius
+        search.set_option(b"FROMMEMBER", words[0])
+        search.set_option(b"BYRADIUS", *words[1:3])
+    search.parse("GEORADIUS", options, words[3:])
+    return _run(call, search)
+
+
+@_command(
+    f"GEORADIUS key longitude latitude {_RADIUS} {_STORE}",
+    "write denyoom movablekeys",
+    "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a position.",
+    keys=partial(_radius_keys, 6),
+)
+def georadius(call: Call, *words: bytes) -> Reply:
+    return _around_position(call, RADIUS_STORE_OPTIONS, *words)
+
+
+@_command(f"GEORADIUS_RO key longitude latitude {_RADIUS}", "readonly", "GEORADIUS as a read.")
+def georadius_ro(call: Call, *words: bytes) -> Reply:
+    return _around_position(call, RADIUS_OPTIONS, *words)
+
+
+@_command(
+    f"GEORADIUSBYMEMBER key member {_RADIUS} {_STORE}",
+    "write denyoom movablekeys",
+    "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a member.",
+    keys=partial(_radius_keys, 5),
+)
+def georadiusbymember(call: Call, *words: bytes) -> Reply:
+    return _around_member(call, RADIUS_STORE_OPTIONS, *words)
+
+
+@_command(f"GEORADIUSBYMEMBER_RO key member {_RADIUS}", "readonly", "GEORADIUSBYMEMBER as a read.")
+def georadiusbymember_ro(call: Call, *words: bytes) -> Reply:
+    return _around_member(call, RADIUS_OPTIONS, *words)

@@ -1,0 +1,311 @@
+"""The commands on hashes: values by field, in one key."""
+
+from collections.abc import Sequence
+from fractions import Fraction
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.members import (
+    LOOKUP_STEPS,
+    REPLY_STEPS,
+    all_members,
+    checked,
+    checked_length,
+    lookup_steps,
+    parse_random_count,
+    pay_for_changes,
+    random_member,
+    random_members,
+)
+from quorate.kv.commands.scanning import scan_members
+from quorate.kv.commands.strings.long_double import add, format_float, parse_float
+from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.replies import OK, Reply, Shape, Shaped
+
+HASHES = Family("hash", "Hashes")
+_command = partial(HASHES.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+_INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
+_LONGEST_INFINITY: Final = 9
+_CHANGE_STEPS: Final = 7
+_DEADLINE_STEPS: Final = 15
+"""Both are for each field, the second one in a hash with deadlines."""
+_FLOAT_STEPS: Final = 300
+_SHORT_PAIRS_BYTES: Final = 512
+"""In pairs up to this length together, it is not worth telling names from values."""
+
+
+def _pay_for_fields(call: Call, fields: Hash, count: int, length: int) -> None:
+    """Pays for setting or removing this many fields, with names of this length together."""
+    steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
+    call.spend_from_level_7(steps * count)
+    pay_for_changes(call, fields, count, length)
+
+
+def _prepare_pairs(call: Call, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
+    """Pays for setting fields to values, all of this length; refuses them if they would not fit."""
+    count, name_bytes = len(pairs) // 2, length
+    if length > _SHORT_PAIRS_BYTES:
+        name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
+    _pay_for_fields(call, fields, count, name_bytes)
+    most = fields.size_for(count, length)
+    call.check_growth(most if call.keyspace.has_room_for(most) else _growth(fields, pairs))
+
+
+def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
+    growth = 0
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field, value = part[position], part[position + 1]
+            old = fields.get(field)
+            if old is None:
+                growth += fields.size_for(1, len(field) + len(value))
+            else:
+                growth += max(0, len(value) - len(old))
+    return growth
+
+
+@HASHES.command(
+    "HSET key field value [field value ...]",
+    "write denyoom fast",
+    "Sets fields of a hash. Answers how many of them are new.",
+    level=2,
+)
+def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    length = checked_length(call, pairs)
+    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    _prepare_pairs(call, fields, pairs, length)
+    call.database.prepare_change(key, fields)
+    added = 0
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field = part[position]
+            if fields.deadlines is not None:
+                if fields.value_at(field, now_ms) is None:
+                    fields.pop(field)
+                fields.set_deadline(field, None)
+            added += fields.set(field, part[position + 1]) is None
+    call.database.update(key, fields)
+    return added
+
+
+@HASHES.command("HGET key field", "readonly fast", "The value of a field, or nil.", level=2)
+def hget(call: Call, key: bytes, field: bytes) -> Reply:
+    return call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms)
+
+
+@HASHES.command(
+    "HMGET key field [field ...]",
+    "readonly fast",
+    "The values of several fields, and nil for missing ones.",
+    level=2,
+)
+def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
+    of_key, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    call.spend_from_level_7((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+    values: list[bytes | None] = []
+    length = 0
+    for part in string_parts(fields):
+        for field in part:
+            value = of_key.value_at(field, now_ms)
+            values.append(value)
+            length += 0 if value is None else len(value)
+    call.check_reply(length)
+    return values
+
+
+@HASHES.command(
+    "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
+)
+def hexists(call: Call, key: bytes, field: bytes) -> Reply:
+    return int(hget(call, key, field) is not None)
+
+
+@HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
+def hlen(call: Call, key: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    return len(fields) - fields.expired_at(call.keyspace.clock.now_ms)
+
+
+@HASHES.command(
+    "HDEL key field [field ...]",
+    "write fast",
+    "Removes fields of a hash, and the key with the last one. Answers how many existed.",
+    level=2,
+)
+def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
+    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+    if not len(fields):
+        return 0
+    _pay_for_fields(call, fields, len(doomed), total_length(doomed))
+    call.database.prepare_change(key, fields)
+    before = len(fields)
+    for part in string_parts(doomed):
+        for field in part:
+            if fields.value_at(field, now_ms) is not None:
+                fields.pop(field)
+    call.database.update(key, fields)
+    return before - len(fields)
+
+
+@HASHES.command(
+    "HMSET key field value [field value ...]",
+    "write denyoom fast",
+    "Sets fields of a hash, as `HSET`. Answers OK.",
+    level=COLLECTIONS_LEVEL,
+)
+def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    hset(call, key, *pairs)
+    return OK
+
+
+@_command(
+    "HSTRLEN key field", "readonly fast", "The length of the value of a field, or 0.", keys="-"
+)
+def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
+    return len(call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms) or b"")
+
+
+# ---------------------------------------------------------------------- changes of one field
+
+
+def _store(call: Call, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
+    """Sets a field. One that exists keeps its time to live."""
+    pair = [field, value]
+    _prepare_pairs(call, fields, pair, checked_length(call, pair))
+    call.database.prepare_change(key, fields)
+    if fields.deadlines is not None and fields.value_at(field, call.keyspace.clock.now_ms) is None:
+        fields.pop(field)
+    fields.set(field, value)
+    call.database.update(key, fields)
+
+
+@_command(
+    "HSETNX key field value",
+    "write denyoom fast",
+    "Sets a field that does not exist. Answers 1, or 0 if it exists.",
+)
+def hsetnx(call: Call, key: bytes, field: bytes, value: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    if fields.value_at(field, call.keyspace.clock.now_ms) is not None:
+        return 0
+    _store(call, key, fields, field, value)
+    return 1
+
+
+@_command(
+    "HINCRBY key field increment",
+    "write denyoom fast",
+    "Adds to the integer in a field, which begins with 0. Answers the sum.",
+    keys="rw",
+)
+def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
+    total = parse_integer(increment)
+    fields = call.collection(key, Hash)
+    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    try:
+        total += 0 if old is None else parse_integer(old)
+    except CommandError:
+        raise CommandError("hash value is not an integer") from None
+    if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
+        raise CommandError("increment or decrement would overflow")
+    _store(call, key, fields, field, str(total).encode())
+    return total
+
+
+def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction:
+    try:
+        return parse_float(text)
+    except CommandError:
+        is_infinite = len(text) <= _LONGEST_INFINITY and text.lower() in _INFINITIES
+        raise CommandError(if_infinite if is_infinite else if_invalid) from None
+
+
+@_command(
+    "HINCRBYFLOAT key field number",
+    "write denyoom fast",
+    "Adds to the number in a field, which begins with 0. Answers the sum, with up to 17 decimals.",
+    keys="rw",
+)
+def hincrbyfloat(call: Call, key: bytes, field: bytes, number: bytes) -> Reply:
+    call.spend_from_level_7(_FLOAT_STEPS)
+    increment = _parse_finite(
+        number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
+    )
+    fields = call.collection(key, Hash)
+    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    before = _parse_finite(
+        b"0" if old is None else old,
+        if_infinite="increment would produce NaN or Infinity",
+        if_invalid="hash value is not a float",
+    )
+    total = format_float(add(before, increment))
+    call.check_reply(len(total))
+    _store(call, key, fields, field, total)
+    return total
+
+
+# ---------------------------------------------------------------------- many fields
+
+
+def _values(call: Call, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
+    """Returns the values of fields, each behind its name if wanted. Uses up the list of names."""
+    call.spend(lookup_steps(names) + REPLY_STEPS * len(names))
+    words: list[bytes] = []
+    for part in string_parts(names):
+        for name in part:
+            if has_names:
+                words.append(name)
+            words.append(fields.get(name) or b"")
+    release(names)
+    return checked(call, words)
+
+
+@_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
+def hgetall(call: Call, key: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    return Shaped(Shape.MAP, _values(call, fields, all_members(call, fields), has_names=True))
+
+
+@_command("HKEYS key", "readonly", "All fields of a hash.")
+def hkeys(call: Call, key: bytes) -> Reply:
+    return checked(call, all_members(call, call.collection(key, Hash)))
+
+
+@_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
+def hvals(call: Call, key: bytes) -> Reply:
+    fields = call.collection(key, Hash)
+    return _values(call, fields, all_members(call, fields), has_names=False)
+
+
+@_command(
+    "HRANDFIELD key [count [WITHVALUES]]",
+    "readonly",
+    "A random field, or up to `count` distinct ones. With a negative count, fields may repeat.",
+)
+def hrandfield(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    if not arguments:
+        return random_member(call, call.collection(key, Hash))
+    count, has_values = parse_random_count(arguments, b"WITHVALUES")
+    fields = call.collection(key, Hash)
+    names = checked(call, random_members(call, fields, count))
+    return (
+        Shaped(Shape.PAIRS, _values(call, fields, names, has_names=True)) if has_values else names
+    )
+
+
+@_command(
+    "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+    "readonly",
+    "Goes through the fields of a hash and their values, as `SCAN` goes through keys.",
+    is_slow=True,
+)
+def hscan(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    return scan_members(call, key, Hash, arguments, lambda value: value)

@@ -1,0 +1,413 @@
+"""The commands on keys of any type, and on whole databases."""
+
+from collections.abc import Iterable, Sequence
+from itertools import chain
+
+from quorate.kv.commands.members import HASHED_PER_STEP, check_replacement
+from quorate.kv.commands.name_filter import NameFilter
+from quorate.kv.commands.scanning import (
+    DEFAULT_COUNT,
+    check_count,
+    matching,
+    parse_cursor,
+    scan_pages,
+)
+from quorate.kv.commands.strings.basic import (
+    CHANGE_STEPS,
+    KEYS_PER_PART,
+    LOOKUP_STEPS,
+    UNPACK_STEPS,
+    as_reply,
+    strings_in,
+)
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.database import Database
+from quorate.kv.data.hashed_dict import BUCKET_KEYS
+from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.data.list_value import List
+from quorate.kv.data.ranks import in_order
+from quorate.kv.data.values import String, copy_of, type_of
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import sorted_in_parts
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.glob import glob_steps
+from quorate.kv.table.syntax import parse_integer
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.replies import OK, Reply, SimpleString
+from quorate.slices import in_parts, pause_point
+
+KEYS = Family("generic", "Keys and databases")
+INTERNAL = Family("internal")
+"""What a node itself asks for."""
+
+_USUAL_RANGE_BYTES = 256 * 1024
+_LONGEST_TYPE = 16
+_MAX_SORTED_KEYS = 50_000
+"""`KEYS` answers more in the order of `SCAN`, which takes a fraction of the time."""
+
+_LEVEL_2_MAX_KEYS = 50_000
+_LEVEL_2_MAX_MATCHED = 5_000
+"""Keys that have to be compared with more than the plain beginning of a pattern."""
+_LEVEL_3_MAX_COPIED = 100_000
+
+_SCANNED_STEPS = 8
+_LISTED_STEPS = 3
+_ORDERED_STEPS = 3
+_SORTED_STEPS = 6
+_COPIED_MEMBER_STEPS = 3
+_RENAME_STEPS = 40
+_CLEAR_STEPS = 100
+_DRAWN_KEYS = 1_000
+"""`RANDOMKEY` puts about this many in order."""
+
+
+def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
+    """Returns the keys; many come with pause points between them."""
+    if len(keys) <= KEYS_PER_PART:
+        return keys
+    return chain.from_iterable(in_parts(keys, KEYS_PER_PART))
+
+
+@KEYS.command(
+    "EXISTS key [key ...]",
+    "readonly fast",
+    "How many of the keys exist; one that is named twice counts twice.",
+    keys="-",
+)
+def exists(call: Call, *keys: bytes) -> Reply:
+    database = call.database
+    if len(keys) == 1:
+        return int(database.size_of(keys[0]) is not None)
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    return sum(database.size_of(key) is not None for key in _each(keys))
+
+
+@KEYS.command(
+    "DEL key [key ...]", "write", "Removes keys at one instant. Answers how many existed."
+)
+def del_(call: Call, *keys: bytes) -> Reply:
+    database = call.database
+    call.spend_from_level_7(CHANGE_STEPS * len(keys))
+    if len(keys) == 1:
+        return int(database.delete(keys[0]))
+    return sum(map(database.delete, _each(keys)))
+
+
+@KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
+def unlink(call: Call, *keys: bytes) -> Reply:
+    return del_(call, *keys)
+
+
+@KEYS.command(
+    "TOUCH key [key ...]",
+    "readonly fast",
+    "How many of the keys exist, as `EXISTS`.",
+    level=2,
+    keys="-",
+)
+def touch(call: Call, *keys: bytes) -> Reply:
+    return exists(call, *keys)
+
+
+@KEYS.command(
+    "RENAME key newkey",
+    "write",
+    "Gives a value another key, with its time to live, and replaces what that key had. Answers OK.",
+    level=2,
+    keys="rw w",
+)
+def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
+    if call.database.get(key) is None:
+        raise CommandError("no such key")
+    if key != newkey:
+        _rename(call, key, newkey)
+    return OK
+
+
+@KEYS.command(
+    "RENAMENX key newkey",
+    "write fast",
+    "The same if the other key does not exist. Answers 1, or 0 if it does.",
+    level=2,
+    keys="rw w",
+)
+def renamenx(call: Call, key: bytes, newkey: bytes) -> Reply:
+    if call.database.get(key) is None:
+        raise CommandError("no such key")
+    if call.database.get(newkey) is not None:
+        return 0
+    _rename(call, key, newkey)
+    return 1
+
+
+def _rename(call: Call, key: bytes, newkey: bytes) -> None:
+    call.spend_from_level_7(_RENAME_STEPS)
+    check_replacement(call, newkey, len(newkey) - len(key))
+    call.database.rename(key, newkey)
+
+
+def _other_database(call: Call, number: int) -> Database:
+    if not 0 <= number < DATABASES:
+        raise CommandError("DB index is out of range")
+    return call.keyspace.databases[number]
+
+
+@KEYS.command(
+    "COPY source destination [DB destination-db] [REPLACE]",
+    "write denyoom",
+    "Copies a value with its time to live. Answers 1, or 0 if there is none, or if the other key "
+    "exists and REPLACE is not given.",
+    level=3,
+    is_slow=True,
+    keys="r w",
+)
+def copy(call: Call, source: bytes, destination: bytes) -> Reply:
+    database, options = call.database, call.options
+    number = options.get("DB")
+    other = _other_database(call, number) if isinstance(number, int) else database
+    if other is database and source == destination:
+        raise CommandError("source and destination objects are the same")
+    value = database.get(source)
+    if value is None or ("REPLACE" not in options and other.get(destination) is not None):
+        return 0
+    if isinstance(value, String):
+        call.spend_from_level_7(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
+    elif call.counts_all_work:
+        call.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
+    elif len(value) > _LEVEL_3_MAX_COPIED:
+        raise CommandError(
+            f"COPY takes values of up to {_LEVEL_3_MAX_COPIED} members, this has more"
+        )
+    size = (database.size_of(source) or 0) + len(destination) - len(source)
+    call.check_growth(size - (other.size_of(destination) or 0))
+    other.set(destination, copy_of(value), database.deadline(source))
+    return 1
+
+
+@KEYS.command(
+    "MOVE key db",
+    "write fast",
+    "Moves a key to another database, with its time to live. Answers 1, or 0 if it does not exist, "
+    "or exists there too.",
+    level=3,
+    keys="rw",
+)
+def move(call: Call, key: bytes, db: int) -> Reply:
+    other = _other_database(call, db)
+    if other is call.database:
+        raise CommandError("source and destination objects are the same")
+    value = call.database.get(key)
+    if value is None or other.get(key) is not None:
+        return 0
+    copied = len(value) if isinstance(value, String) else 0
+    call.spend_from_level_7(_RENAME_STEPS + copied // COPIED_PER_STEP)
+    call.database.move(key, other)
+    return 1
+
+
+@KEYS.command("DBSIZE", "readonly fast", "The number of keys in the database.")
+def dbsize(call: Call) -> Reply:
+    return len(call.database)
+
+
+@INTERNAL.command("MEMORY", "readonly", "The computed memory of all keys, and its limit.")
+def memory(call: Call) -> Reply:
+    return call.keyspace.size, call.keyspace.max_memory
+
+
+@INTERNAL.command(
+    "REPLIES key [key ...]", "readonly", "A guess at the bytes that are read of keys."
+)
+def replies(call: Call, *keys: bytes) -> Reply:
+    return sum(
+        max(value.content_bytes // len(value), min(value.content_bytes, _USUAL_RANGE_BYTES))
+        if isinstance(value, Collection)
+        else len(value or b"")
+        for value in map(call.database.get, _each(keys))
+    )
+
+
+@INTERNAL.command("ELEMENT key", "readonly", "A guess at the bytes of an element that is moved.")
+def element(call: Call, key: bytes) -> Reply:
+    value = call.database.get(key)
+    if not isinstance(value, List):
+        return 0
+    first, last = value.end(is_left=True), value.end(is_left=False)
+    return max(len(first), len(last), value.content_bytes // len(value))
+
+
+@INTERNAL.command(
+    "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
+)
+def watch(call: Call, *keys: bytes) -> Reply:
+    index, database = call.keyspace.clock.index, call.database
+    return [(index, database.size_of(key) is not None) for key in _each(keys)]
+
+
+# `QUORATE.READ` has the name and the categories of `GET` here, so the same rules allow it.
+@INTERNAL.command(
+    "GET key [key ...]", "readonly fast @string", "The index of the last entry, and strings."
+)
+def read(call: Call, *keys: bytes) -> Reply:
+    return [call.keyspace.clock.index, as_reply(call, strings_in(call, keys, is_strict=True))]
+
+
+# `QUORATE.TYPE` is allowed by the rules for `TYPE`.
+@INTERNAL.command(
+    "TYPE key [key ...]", "readonly fast @keyspace", "The last index, and types.", keys="-"
+)
+def types(call: Call, *keys: bytes) -> Reply:
+    return [call.keyspace.clock.index, [_type(call, key) for key in _each(keys)]]
+
+
+def _type(call: Call, key: bytes) -> str:
+    value = call.database.get(key)
+    return "none" if value is None else type_of(value)
+
+
+@KEYS.command(
+    "TYPE key",
+    "readonly fast",
+    "The type of a value: string, list, hash, set or zset; none if the key does not exist.",
+    level=2,
+    keys="-",
+)
+def type_of_key(call: Call, key: bytes) -> Reply:
+    return SimpleString(_type(call, key))
+
+
+@KEYS.command(
+    "SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]",
+    "readonly",
+    "Goes through all keys, some at a time. Begin with cursor 0, and go on with the one that is "
+    "answered, until that is 0.",
+    level=2,
+    is_slow=True,
+)
+def scan(call: Call, cursor: bytes) -> Reply:
+    start, options = parse_cursor(cursor), call.options
+    count = options.get("COUNT", DEFAULT_COUNT)
+    pattern, type_ = options.get("MATCH"), options.get("TYPE")
+    assert isinstance(count, int)
+    database = call.database
+
+    def read_page(first: int, page_names: int) -> tuple[int, list[bytes]]:
+        call.spend_from_level_7(_steps_to_order(database, page_names + BUCKET_KEYS))
+        following, keys = database.scan(first, page_names)
+        if call.is_scripted and not call.counts_all_work:
+            call.spend(_SCANNED_STEPS * min(page_names, len(database)))
+            call.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
+        if isinstance(pattern, bytes):
+            keys = matching(call, pattern, keys)
+        if isinstance(type_, bytes):
+            call.spend_from_level_7(UNPACK_STEPS * len(keys))
+            wanted = type_[:_LONGEST_TYPE].lower().decode(errors="replace")
+            keys = [key for key in _each(keys) if _type(call, key) == wanted]
+        return following, keys
+
+    text = pattern if isinstance(pattern, bytes) else b""
+    return scan_pages(call, start, check_count(count), text, read_page)
+
+
+def _steps_to_order(database: Database, count: int) -> int:
+    """Returns the cost of going through this many keys in order."""
+    stored, size = database.stored
+    return min(count, stored) * (_SCANNED_STEPS + size // max(1, stored) // HASHED_PER_STEP)
+
+
+@KEYS.command(
+    "KEYS pattern",
+    "readonly @dangerous",
+    "All keys that a pattern describes. Other commands wait meanwhile: prefer SCAN.",
+    level=2,
+    is_slow=True,
+)
+def keys(call: Call, pattern: bytes) -> Reply:
+    database, name_filter = call.database, NameFilter(pattern)
+    if len(database) > _LEVEL_2_MAX_KEYS and not call.counts_all_work:
+        raise _too_large_for_keys()
+    stored, size = database.stored
+    call.spend_from_level_7(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
+    groups: list[list[bytes]] = []
+    for bucket in database.buckets():
+        pause_point()
+        if candidates := name_filter.candidates(bucket):
+            groups.append(database.existing(candidates))
+    if name_filter.rest != b"*" and not call.counts_all_work:
+        if sum(map(len, groups)) > _LEVEL_2_MAX_MATCHED:
+            raise _too_large_for_keys()
+        if call.is_scripted:
+            call.spend(glob_steps(name_filter.rest, [key for group in groups for key in group]))
+    name_filter.narrow(call, groups)
+    return _ordered(call, groups)
+
+
+def _too_large_for_keys() -> CommandError:
+    return CommandError("the database is too large for KEYS: use SCAN")
+
+
+def _ordered(call: Call, groups: list[list[bytes]]) -> list[bytes]:
+    """Returns the keys from some buckets as a reply, in an order that all servers share."""
+    count = sum(map(len, groups))
+    is_sorted = count <= _MAX_SORTED_KEYS
+    call.spend_from_level_7((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
+    found: list[bytes] = []
+    size = 0
+    for group in groups:
+        pause_point()
+        size += sum(map(len, group))
+        call.check_reply(size)
+        found += group if is_sorted else in_order(group)
+        group.clear()
+    return sorted_in_parts(found) if is_sorted else found
+
+
+@KEYS.command("RANDOMKEY", "readonly", "A random key, or nil.", level=2)
+def randomkey(call: Call) -> Reply:
+    call.spend_from_level_7(_steps_to_order(call.database, _DRAWN_KEYS))
+    return call.database.random_key(call.random().below)
+
+
+@KEYS.command(
+    "FLUSHALL [ASYNC | SYNC]",
+    "write @dangerous",
+    "Removes all keys of all databases. Answers OK.",
+    level=2,
+)
+def flushall(call: Call) -> Reply:
+    call.spend_from_level_7(3 * _CLEAR_STEPS)
+    call.keyspace.clear()
+    return OK
+
+
+@KEYS.command(
+    "FLUSHDB [ASYNC | SYNC]",
+    "write @dangerous",
+    "Removes all keys of the database. Answers OK.",
+    level=2,
+)
+def flushdb(call: Call) -> Reply:
+    call.spend_from_level_7(_CLEAR_STEPS)
+    call.keyspace.clear(call.database)
+    return OK
+
+
+@KEYS.command(
+    "SWAPDB index1 index2",
+    "write fast @dangerous",
+    "Lets two databases change their numbers, for all connections at once. Answers OK.",
+    level=2,
+)
+def swapdb(call: Call, first: bytes, second: bytes) -> Reply:
+    numbers = []
+    for which, word in (("first", first), ("second", second)):
+        try:
+            numbers.append(parse_integer(word))
+        except CommandError:
+            raise CommandError(f"invalid {which} DB index") from None
+    if not all(0 <= number < DATABASES for number in numbers):
+        raise CommandError("DB index is out of range")
+    call.spend_from_level_7(_RENAME_STEPS)
+    call.keyspace.swap(*numbers)
+    return OK

@@ -1,0 +1,190 @@
+"""What the commands on hashes, sets and sorted sets share: prices, checks and choices of members.
+
+Those that return members leave expired fields out. They pay for finding the members and for their
+places in a reply. The caller checks the size of the reply.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.kv.data.collection import total_length
+from quorate.kv.data.hashed_dict import BUCKET_KEYS
+from quorate.kv.data.keyed import Keyed, ValueT
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Call
+from quorate.kv.table.parsing import parse_signed_count, syntax_error
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.slices import PART_ITEMS, in_parts, pause_point
+
+REPLY_STEPS: Final = 2
+LOOKUP_STEPS: Final = 2
+HASHED_PER_STEP: Final = 256
+"""Bytes of members."""
+_ORDER_STEPS: Final = 3
+_DRAW_STEPS: Final = 5
+_RANK_STEPS: Final = 10
+_DRAWS_PER_SORT: Final = 12
+"""A sorted bucket stays so. From level 7 on, a draw pays only this share of sorting one."""
+_CHANGED_PER_STEP: Final = 64
+"""Bytes of members that are added or removed: they are hashed several times, copied, compared."""
+_REPEATED_BYTES: Final = 16
+"""The memory of a place in a reply. The data bounds their number only if no member repeats."""
+
+
+def order_steps(value: Keyed[ValueT]) -> int:
+    """Returns the cost of putting all members in order."""
+    return _ORDER_STEPS * len(value) + value.name_bytes // HASHED_PER_STEP
+
+
+def lookup_steps(members: list[bytes]) -> int:
+    """Returns the cost of finding these members in a collection."""
+    return LOOKUP_STEPS * len(members) + total_length(members) // HASHED_PER_STEP
+
+
+def checked_length(call: Call, strings: Sequence[bytes]) -> int:
+    """Returns the length of new members and values together; refuses them if one is too long."""
+    length, limit = total_length(strings), call.keyspace.max_value_bytes
+    if length > limit and any(max(map(len, part)) > limit for part in in_parts(strings)):
+        raise call.keyspace.too_long()
+    return length
+
+
+def pay_for_changes(call: Call, value: Keyed[ValueT], count: int, length: int) -> None:
+    """Pays, from level 7 on, for the bytes of members that are added or removed.
+
+    Their neighbours count too, which are hashed when their bucket is split.
+    """
+    if call.counts_all_work:
+        if value.is_hashed:
+            length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
+        call.spend(length // _CHANGED_PER_STEP)
+
+
+def check_additions(
+    call: Call, value: Keyed[ValueT], members: Sequence[bytes], length: int
+) -> None:
+    """Refuses members with this length together if those that are new would not fit."""
+    growth = value.size_for(len(members), length)
+    if not call.keyspace.has_room_for(growth):  # only then is it worth looking for each
+        growth = 0
+        for part in string_parts(members):
+            growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
+    call.check_growth(growth)
+
+
+def check_replacement(call: Call, key: bytes, size: int) -> None:
+    """Refuses a value of this size if it would not fit in the place of what a key holds."""
+    if not call.keyspace.has_room_for(size):
+        size -= call.database.size_of(key) or 0
+    call.check_growth(size)
+
+
+def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
+    """Whether one of these members exists."""
+    for part in string_parts(members):
+        for member in part:
+            if value.get(member) is not None:
+                return True
+    return False
+
+
+def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
+    """Returns the members in order."""
+    now_ms = call.keyspace.clock.now_ms
+    call.spend(order_steps(value) + REPLY_STEPS * len(value))
+    if not value.expired_at(now_ms):
+        return value.names()
+    call.spend(LOOKUP_STEPS * len(value))
+    names = value.names()
+    alive: list[bytes] = []
+    for part in string_parts(names):
+        alive += [member for member in part if value.value_at(member, now_ms) is not None]
+    release(names)
+    return alive
+
+
+def checked(call: Call, words: list[bytes]) -> list[bytes]:
+    """Returns the words, or refuses the command if they are too long for a reply."""
+    call.check_reply(total_length(words))
+    return words
+
+
+def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int, bool]:
+    """Parses `count [OPTION]`. Returns the count, and whether the option is given."""
+    count = parse_signed_count(arguments[0])
+    if len(arguments) == 1:
+        return count, False
+    if len(arguments) > 2 or arguments[1].upper() != option:
+        raise syntax_error()
+    if abs(count) > MAX_INTEGER // 2:
+        raise CommandError("value is out of range")
+    return count, True
+
+
+def random_member(call: Call, value: Keyed[ValueT]) -> bytes | None:
+    """Returns one member, and checks it as a reply; None if there is none."""
+    members = random_members(call, value, -1)
+    return checked(call, members)[0] if members else None
+
+
+def random_members(call: Call, value: Keyed[ValueT], count: int) -> list[bytes]:
+    """Returns up to `count` distinct members, or exactly `-count` members that may repeat.
+
+    Every choice has the same probability.
+    """
+    now_ms, length, wanted = call.keyspace.clock.now_ms, len(value), abs(count)
+    expired = value.expired_at(now_ms)
+    if not count or length == expired:
+        return []
+    if count >= length - expired:
+        return all_members(call, value)
+    call.spend((_DRAW_STEPS + REPLY_STEPS) * wanted)
+    if call.counts_all_work:
+        call.check_reply(_REPEATED_BYTES * (wanted - length))
+    draws = wanted * length // (length - expired)  # on average, with those of expired fields
+    if draws * _RANK_STEPS >= length:
+        return _drawn_from(call, all_members(call, value), wanted, are_distinct=count > 0)
+    # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
+    sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
+    if call.counts_all_work:
+        sorting //= _DRAWS_PER_SORT
+    call.spend(_RANK_STEPS * draws + sorting)
+    return _drawn_by_rank(call, value, wanted, are_distinct=count > 0)
+
+
+def _drawn_from(call: Call, members: list[bytes], count: int, *, are_distinct: bool) -> list[bytes]:
+    """Uses up the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
+    random = call.random()
+    chosen: list[bytes] = []
+    for drawn in range(1, count + 1):
+        place = random.below(len(members))
+        chosen.append(members[place])
+        if are_distinct:
+            members[place] = members[-1]
+            members.pop()
+        if not drawn % PART_ITEMS:
+            pause_point()
+    release(members)
+    return chosen
+
+
+def _drawn_by_rank(
+    call: Call, value: Keyed[ValueT], count: int, *, are_distinct: bool
+) -> list[bytes]:
+    """As `_drawn_from`, without a list of all: `moved` has the places that the shuffle changed."""
+    random, limit, now_ms = call.random(), len(value), call.keyspace.clock.now_ms
+    has_expired = value.expired_at(now_ms) > 0
+    moved: dict[int, int] = {}
+    chosen: list[bytes] = []
+    while True:
+        place = random.below(limit)
+        member = value.member_at(moved.get(place, place))
+        if are_distinct:
+            limit -= 1
+            moved[place] = moved.get(limit, limit)
+        if not has_expired or value.value_at(member, now_ms) is not None:
+            chosen.append(member)
+            if len(chosen) == count:
+                return chosen
+        pause_point()

@@ -1,0 +1,108 @@
+"""Chooses the names that a pattern describes, for `KEYS` and the scans, and counts that work."""
+
+from collections.abc import Iterable
+from functools import partial
+
+from quorate.kv.table.context import Call
+from quorate.kv.table.glob import glob_matches, retried_part, steps_to_match
+from quorate.kv.table.key_patterns import Matcher, compile_pattern
+from quorate.slices import pause_point
+
+_LONGEST_COMPILED = 1024
+"""The compiler of regular expressions cannot pause."""
+_COMPILE_STEPS = 1_000
+_COMPILE_STEPS_PER_BYTE = 40
+_CLASS_STEPS = 5_000
+_NAME_STEPS = 2
+_GLOB_FACTOR = 3
+"""`glob_steps` belongs to level 6, and counts too little."""
+
+# The *load* of a name is its length times the weight of the pattern.
+_LOAD_PER_STEP = 128
+_LOAD_PER_PAUSE = 4 * 1024 * 1024
+_SEARCH_WEIGHT = 3
+_LAZY_SEARCH_WEIGHT = 30
+_SHORT_TEXT_BYTES = 32
+
+
+class NameFilter:
+    """A pattern. Its plain beginning is compared first, which takes little time for any name.
+
+    Names come in groups of a few hundred. The steps do not depend on how they are grouped.
+    """
+
+    def __init__(self, pattern: bytes) -> None:
+        places = [pattern.find(special) for special in b"*?[\\"]
+        end = min([place for place in places if place >= 0], default=len(pattern))
+        self._start, self.rest = pattern[:end], pattern[end:]
+        self._weight = _weight_of(self.rest)
+        # Of the candidates: their number and length, and the length of those too long for one call.
+        self._count = self._size = self._long_size = 0
+
+    def candidates(self, names: Iterable[bytes]) -> list[bytes]:
+        """Returns the names with the right beginning. The caller pays."""
+        start, weight = self._start, self._weight
+        found = [name for name in names if name.startswith(start)] if start else [*names]
+        size = sum(map(len, found))  # now, while they are in the processor's cache
+        self._count, self._size = self._count + len(found), self._size + size
+        if weight * size > _LOAD_PER_PAUSE:
+            self._long_size += sum(n for n in map(len, found) if weight * n > _LOAD_PER_PAUSE)
+        return found
+
+    def narrow(self, call: Call, groups: list[list[bytes]]) -> None:
+        """Removes the candidates that the pattern does not describe. Pays from level 7 on."""
+        if self.rest == b"*":
+            return
+        compiled = self._pay(call) if call.counts_all_work else None
+        by_bytes = partial(glob_matches, self.rest)
+        skipped, weight = len(self._start), self._weight
+        for group in groups:
+            pause_point()
+            if compiled is not None and weight * sum(map(len, group)) <= _LOAD_PER_PAUSE:
+                group[:] = (
+                    [name for name in group if compiled(name[skipped:])]
+                    if skipped
+                    else filter(compiled, group)
+                )
+                continue
+            names, group[:] = group[:], []
+            for name in names:
+                pause_point()
+                is_short = weight * len(name) <= _LOAD_PER_PAUSE
+                if (compiled if compiled and is_short else by_bytes)(name[skipped:]):
+                    group.append(name)
+
+    def _pay(self, call: Call) -> Matcher | None:
+        """Pays for the cheaper way. Returns the regular expression if that is the one."""
+        rest = self.rest
+        plain_steps = _GLOB_FACTOR * steps_to_match(rest, self._count, self._size)
+        if len(rest) <= _LONGEST_COMPILED:
+            steps = (
+                _steps_to_compile(rest)
+                + _NAME_STEPS * self._count
+                + self._weight * self._size // _LOAD_PER_STEP
+                + _GLOB_FACTOR * steps_to_match(rest, 0, self._long_size)
+            )
+            if steps < plain_steps:
+                call.spend(steps)
+                return compile_pattern(rest)
+        call.spend(plain_steps)
+        return None
+
+
+def _steps_to_compile(pattern: bytes) -> int:
+    steps = _COMPILE_STEPS + _COMPILE_STEPS_PER_BYTE * len(pattern)
+    if classes := pattern.count(b"["):  # each is read once for every possible byte
+        steps += _CLASS_STEPS * classes + 256 * len(pattern)
+    return steps
+
+
+def _weight_of(pattern: bytes) -> int:
+    """Returns the work of the regular expression for each byte of a name."""
+    retried = retried_part(pattern)
+    if not retried:
+        return 1
+    # A short plain text mostly differs in its first bytes.
+    text = max(len(retried) // 8, len(retried) - _SHORT_TEXT_BYTES)
+    wildcards = retried.count(b"?") + retried.count(b"[")
+    return (_LAZY_SEARCH_WEIGHT if b"*" in retried else _SEARCH_WEIGHT) + text + 2 * wildcards

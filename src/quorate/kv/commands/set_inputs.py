@@ -1,0 +1,84 @@
+"""The sets and sorted sets that one command combines."""
+
+from typing import Any, Final
+
+from quorate.kv.commands.members import check_replacement
+from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.set_value import Set
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.values import wrong_type
+from quorate.kv.parts import sorted_in_parts, string_parts
+from quorate.kv.table.context import Call
+from quorate.slices import pause_point
+
+KEY_STEPS: Final = 30
+"""To find a set and unpack it."""
+_MAX_UNPACKED: Final = 1_024
+"""Further small sets are unpacked anew for each use, because that multiplies their memory."""
+_UNCHECKED_BYTES: Final = 1024 * 1024
+
+
+class Inputs:
+    """Sets by their number among the keys. A key that does not exist holds an empty one.
+
+    Args:
+        call: of the command, which has paid `KEY_STEPS` for each key.
+        keys: of the sets.
+        may_be_sorted: whether sorted sets are accepted too.
+        destination: the key for the result; None if the result is the reply.
+
+    Attributes:
+        keys: of the sets.
+    """
+
+    def __init__(
+        self, call: Call, keys: tuple[bytes, ...], destination: bytes | None, *, may_be_sorted: bool
+    ) -> None:
+        self.keys = keys
+        self._call = call
+        self._destination = destination
+        self._may_be_sorted = may_be_sorted
+        self._values: list[Keyed[Any] | None] = []
+        self._lengths: list[int] = []
+        self._unpacked_bytes = 0
+        for part in string_parts(keys):
+            for key in part:
+                value = self._find(key)
+                is_kept = len(self._values) < _MAX_UNPACKED or not value.is_small
+                self._values.append(value if is_kept else None)
+                self._lengths.append(len(value))
+
+    def _find(self, key: bytes) -> Keyed[Any]:
+        value = self._call.database.get(key)
+        if value is None:
+            return Set()
+        if isinstance(value, Set) or (self._may_be_sorted and isinstance(value, SortedSet)):
+            return value
+        raise wrong_type()
+
+    def at(self, number: int) -> Keyed[Any]:
+        """Returns a set."""
+        if number >= _MAX_UNPACKED:
+            pause_point()
+        value = self._values[number]
+        if value is not None:
+            return value
+        self._call.spend_from_level_7(KEY_STEPS)
+        return self._find(self.keys[number])
+
+    def smallest_first(self) -> list[int]:
+        """Returns the numbers of the sets."""
+        return sorted_in_parts(range(len(self.keys)), self._lengths.__getitem__)
+
+    def count_taken(self, value: Keyed[Any], count: int) -> None:
+        """Refuses a union if the members that it takes from packed sets need too much memory."""
+        call = self._call
+        if not value.is_small or not call.counts_all_work:
+            return
+        self._unpacked_bytes += count * value.member_bytes
+        if self._unpacked_bytes < _UNCHECKED_BYTES:
+            return
+        if self._destination is None:
+            call.check_reply(self._unpacked_bytes)
+        else:
+            check_replacement(call, self._destination, self._unpacked_bytes)

@@ -1,0 +1,317 @@
+"""`SORT`: the members of a list, set or sorted set, ordered by themselves or by other keys.
+
+`ALPHA` compares bytes. Redis asks its locale, which could differ between nodes.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.lists import read_range
+from quorate.kv.commands.members import REPLY_STEPS, all_members, check_replacement
+from quorate.kv.commands.sort_options import SortOptions, keys_to_sort
+from quorate.kv.commands.sorted_sets.results import members_of, read_entries
+from quorate.kv.data.collection import COLLECTIONS_LEVEL, Collection
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.list_value import List
+from quorate.kv.data.packing import KEY_BYTES
+from quorate.kv.data.set_value import Set
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.values import wrong_type
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, sorted_in_parts
+from quorate.kv.string_parts import copy_string, frozen
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.doubles import parse_double
+from quorate.protocol.replies import Reply
+from quorate.slices import in_parts, pause_point
+
+SORTING = Family("generic", "Sorting")
+_command = partial(SORTING.command, level=COLLECTIONS_LEVEL, is_raw=True, keys=keys_to_sort)
+_SYNTAX = (
+    "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]"
+)
+_FLAGS = "movablekeys @set @sortedset @list @dangerous @!keyspace"
+
+# Steps for each member.
+_LOAD_STEPS: Final = 1
+_SORT_STEPS: Final = 4
+_NUMBER_STEPS: Final = 2
+_LOOKUP_STEPS: Final = 4
+_UNPACK_STEPS: Final = 4
+"""For a small collection that a pattern names, and one more for each of its members."""
+
+_DIGITS_PER_STEP: Final = 8
+_COMPARED_BYTES_PER_STEP: Final = 1024
+_COPIED_BYTES_PER_STEP: Final = 256
+"""Before level 7, this also keeps what `STORE` makes below 512 MiB."""
+
+# What level 7 adds, for a member or result.
+_FURTHER_SORT_STEPS: Final = 6
+_FURTHER_LOOKUP_STEPS: Final = 10
+_FURTHER_RESULT_STEPS: Final = 2
+_FURTHER_UNPACK_STEPS: Final = 10
+_PATTERN_STEPS: Final = 20
+
+_PART_MEMBERS: Final = 256
+_PLACE_BYTES: Final = 16
+_SHARED_BYTES: Final = 32
+_COPIED_PER_PAUSE: Final = 256 * 1024
+
+_Copies = dict[tuple[bytes, bytes], bytes]
+"""Values by key and field. One that many members name is copied only once."""
+
+
+@_command(
+    f"SORT {_SYNTAX} [STORE destination]",
+    f"write denyoom {_FLAGS}",
+    "Sorts the members of a list, set or sorted set. Answers them, or stores them as a list.",
+)
+def sort(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _sort(call, key, SortOptions(words, may_store=True))
+
+
+@_command(
+    f"SORT_RO {_SYNTAX}",
+    f"readonly {_FLAGS}",
+    "As `SORT` without `STORE`. It is a read, so only one node does the work.",
+    is_slow=True,
+)
+def sort_ro(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _sort(call, key, SortOptions(words, may_store=False))
+
+
+def _sort(call: Call, key: bytes, options: SortOptions) -> Reply:
+    members, patterns = _select(call, key, options), options.gets or [b"#"]
+    call.spend(REPLY_STEPS * len(members) * len(patterns))
+    call.spend_from_level_7((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
+    if call.counts_all_work:
+        _check_places(call, len(members) * (len(patterns) - 1), options.destination)
+    results, size = _results(call, members, patterns)
+    release(members)
+    if options.destination is None:
+        call.check_reply(size)
+        return results
+    call.spend(size // _COPIED_BYTES_PER_STEP)
+    if results:
+        _store(call, options.destination, results, size)
+    elif call.database.get(options.destination) is not None:
+        call.database.delete(options.destination)
+    return len(results)
+
+
+def _check_places(call: Call, count: int, destination: bytes | None) -> None:
+    """Refuses too many results beyond one for each member, before they take up memory."""
+    if destination is None:
+        call.check_reply(_PLACE_BYTES * count)
+    else:
+        check_replacement(call, destination, List.member_bytes * count)
+
+
+def _results(
+    call: Call, members: list[bytes], patterns: list[bytes]
+) -> tuple[list[bytes | None], int]:
+    """Returns what each pattern names for each member, and the length of all that."""
+    width, size = len(patterns), 0
+    results: list[bytes | None] = []
+    for some in in_parts(range(len(members) * width)):
+        results += [None] * len(some)
+    copies: _Copies = {}
+    for number, pattern in enumerate(patterns):
+        pause_point()
+        position = number
+        for part in in_parts(_look_up(call, pattern, members, copies)):
+            for result in part:
+                results[position] = result
+                position += width
+                size += 0 if result is None else len(result)
+    return results, size
+
+
+def _store(call: Call, destination: bytes, results: list[bytes | None], size: int) -> None:
+    call.spend_from_level_7(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
+    needed = KEY_BYTES + len(destination) + List.member_bytes * len(results) + size
+    check_replacement(call, destination, needed)
+    stored, copied = List(), 0
+    for part in in_parts(results):
+        elements: list[bytes] = []
+        for result in part:
+            # Copied for the reason that `values.copy_of` gives.
+            elements.append(copy_string(result or b""))
+            copied += len(elements[-1])
+            if copied > _COPIED_PER_PAUSE:
+                copied = 0
+                pause_point()
+        stored.push(elements, is_left=False)
+    call.database.set(destination, stored)
+
+
+def _select(call: Call, key: bytes, options: SortOptions) -> list[bytes]:
+    """Returns the members within `LIMIT`, in order."""
+    value = call.database.get(key)
+    if value is None:
+        return []
+    if not isinstance(value, (List, Set, SortedSet)):
+        raise wrong_type()
+    length = len(value)
+    start, stop = options.limits(length)
+    if not options.is_unsorted:
+        return _within(_ordered(call, _load(call, value, 0, length), options), start, stop)
+    if isinstance(value, Set) and options.destination is not None:  # sorted, as in Redis
+        members = _load(call, value, 0, length)
+        return _within(_by_bytes(call, members, options), start, stop)
+    if options.is_descending and not isinstance(value, Set):
+        return _load(call, value, length - stop, length - start)[::-1]
+    return _load(call, value, start, stop)
+
+
+def _within(members: list[bytes], start: int, stop: int) -> list[bytes]:
+    """Returns `members[start:stop]`. Like the functions that sort, it uses up the list."""
+    if stop - start == len(members):
+        return members
+    chosen: list[bytes] = []
+    for part in in_parts(range(start, stop)):
+        chosen += [members[position] for position in part]
+    release(members)
+    return chosen
+
+
+def _load(call: Call, value: List | Set | SortedSet, start: int, stop: int) -> list[bytes]:
+    """Returns a range of members in the order of their collection."""
+    if isinstance(value, List):
+        return read_range(call, value, start, stop, _LOAD_STEPS)
+    if isinstance(value, Set):
+        return _within(all_members(call, value), start, stop)
+    return members_of(read_entries(call, value, start, stop, _LOAD_STEPS))
+
+
+def _length_of(words: Sequence[bytes | None]) -> int:
+    length = 0
+    for part in in_parts(words):
+        for word in part:
+            length += 0 if word is None else len(word)
+    return length
+
+
+def _ordered(call: Call, members: list[bytes], options: SortOptions) -> list[bytes]:
+    if options.is_alpha and options.by is not None:
+        return _by_texts(call, members, _look_up(call, options.by, members, {}), options)
+    members = _by_bytes(call, members, options)  # this decides between equal numbers
+    if options.is_alpha:
+        return members
+    texts = _look_up(call, options.by or b"#", members, {})
+    call.spend(_NUMBER_STEPS * len(texts) + _length_of(texts) // _DIGITS_PER_STEP)
+    call.spend_from_level_7(_FURTHER_SORT_STEPS * len(texts))
+    numbers: list[float] = []
+    for part in in_parts(texts, _PART_MEMBERS):
+        numbers += [_number(text or b"") for text in part]
+    return _by_weights(members, numbers, options)
+
+
+def _pay_for_comparing(call: Call, count: int, size: int) -> None:
+    call.spend(_SORT_STEPS * count + size * count.bit_length() // _COMPARED_BYTES_PER_STEP)
+    call.spend_from_level_7(_FURTHER_SORT_STEPS * count)
+
+
+def _by_bytes(call: Call, members: list[bytes], options: SortOptions) -> list[bytes]:
+    _pay_for_comparing(call, len(members), _length_of(members))
+    ordered = sorted_in_parts(members)
+    release(members)
+    if options.is_descending:
+        ordered.reverse()
+    return ordered
+
+
+def _by_texts(
+    call: Call, members: list[bytes], texts: Sequence[bytes | None], options: SortOptions
+) -> list[bytes]:
+    """A missing text comes before an empty one."""
+    without: list[bytes] = []
+    others: list[bytes] = []
+    weights: list[bytes] = []
+    for part in in_parts(range(len(members))):
+        for position in part:
+            text = texts[position]
+            if text is None:
+                without.append(members[position])
+            else:
+                others.append(members[position])
+                weights.append(text)
+    _pay_for_comparing(call, len(members), _length_of(weights) + len(weights))
+    others = _by_weights(others, weights, options)
+    return others + without if options.is_descending else without + others
+
+
+def _by_weights(
+    members: list[bytes], weights: list[bytes] | list[float], options: SortOptions
+) -> list[bytes]:
+    """Members of equal weight keep their order."""
+    positions = range(len(members))
+    order = sorted_in_parts(
+        positions[::-1] if options.is_descending else positions, key=weights.__getitem__
+    )
+    ordered: list[bytes] = []
+    while order:  # from the end, so that the positions are freed in parts too
+        pause_point()
+        ordered += [members[position] for position in reversed(order[-_PART_MEMBERS:])]
+        del order[-_PART_MEMBERS:]
+    release(members)
+    release(weights)
+    if not options.is_descending:
+        ordered.reverse()
+    return ordered
+
+
+def _number(text: bytes) -> float:
+    if len(text) > _COPIED_PER_PAUSE // _PART_MEMBERS:
+        pause_point()
+    text = text.partition(b"\0")[0]
+    number = parse_double(text.lstrip()) if text else 0.0
+    if number is None:
+        raise CommandError("One or more scores can't be converted into double")
+    return number
+
+
+def _look_up(
+    call: Call, pattern: bytes, members: list[bytes], copies: _Copies
+) -> Sequence[bytes | None]:
+    """Returns for each member what `#`, `key:*` or `key:*->field` names, or None."""
+    if pattern == b"#":
+        return members
+    prefix, star, rest = pattern.partition(b"*")
+    if not star:
+        return [None] * len(members)
+    suffix, _, field = rest.partition(b"->")
+    suffix = suffix if field else rest
+    name_bytes = _length_of(members) + len(pattern) * len(members)
+    call.spend(_LOOKUP_STEPS * len(members) + name_bytes // _COPIED_BYTES_PER_STEP)
+    call.spend_from_level_7(_FURTHER_LOOKUP_STEPS * len(members) + name_bytes // COPIED_PER_STEP)
+    values: list[bytes | None] = []
+    for part in in_parts(members, max(1, min(_PART_MEMBERS, _COPIED_PER_PAUSE // len(pattern)))):
+        values += [_value(call, prefix + member + suffix, field, copies) for member in part]
+    return values
+
+
+def _value(call: Call, key: bytes, field: bytes, copies: _Copies) -> bytes | None:
+    """Returns a string, or with a field that of a hash; None for any other type."""
+    value = call.database.get(key)
+    is_lasting = type(value) is bytes
+    if isinstance(value, Collection):
+        is_lasting = not value.is_small
+        if value.is_small:
+            call.spend(_UNPACK_STEPS + len(value))
+            call.spend_from_level_7(_FURTHER_UNPACK_STEPS)
+        now_ms = call.keyspace.clock.now_ms
+        value = value.value_at(field, now_ms) if field and isinstance(value, Hash) else None
+    elif field:
+        return None
+    if value is None:
+        return None
+    call.spend(len(value) // _COPIED_BYTES_PER_STEP)
+    if is_lasting or len(value) <= _SHARED_BYTES:
+        return frozen(value)
+    if (key, field) not in copies:
+        copies[key, field] = frozen(value)
+    return copies[key, field]

@@ -1,0 +1,325 @@
+"""Unions, intersections and differences of sorted sets. Members of a plain set have the score 1.
+
+The members here are in the order of buckets, which may differ between servers. So results are
+sorted, and steps are counted for whole inputs.
+"""
+
+import math
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from quorate.kv.commands.members import check_replacement, order_steps
+from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
+from quorate.kv.commands.sorted_sets.basic import command
+from quorate.kv.commands.sorted_sets.results import (
+    BYTES_PER_STEP,
+    MEMBER_STEPS,
+    SCORED_STEPS,
+    STORE_STEPS,
+    members_of,
+    pairs_of,
+    store,
+)
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
+from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.sorted_value import SortedSet, entries_in
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import string_parts
+from quorate.kv.table.context import Call
+from quorate.kv.table.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.doubles import parse_double
+from quorate.protocol.replies import Reply
+from quorate.slices import PART_ITEMS, pause_point
+
+_READ_STEPS: Final = 2
+_LOOKUP_STEPS: Final = 4
+_SORT_STEPS: Final = 4
+_GATHER_STEPS: Final = 3
+"""For each member that is read, to put it into the result."""
+_SORTED_PER_STEP: Final = 32
+"""Bytes of the result, which are copied, and compared many times."""
+
+_SUM: Final = 0
+_MIN: Final = 1
+_MAX: Final = 2
+_AGGREGATES: Final = {b"SUM": _SUM, b"MIN": _MIN, b"MAX": _MAX}
+_WEIGHTED: Final = "[WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]"
+
+_Scores = Keyed[float]
+
+
+class _Operation:
+    """The inputs and options of one command.
+
+    Args:
+        call: of the command.
+        name: of the command.
+        words: the number of keys, the keys, then options.
+        allowed: the names of its options.
+        destination: the key for the result; None if the result is the reply.
+    """
+
+    def __init__(
+        self,
+        call: Call,
+        name: str,
+        words: tuple[bytes, ...],
+        *allowed: bytes,
+        destination: bytes | None = None,
+    ) -> None:
+        count = parse_integer(words[0])
+        if count < 1:
+            raise CommandError(f"at least 1 input key is needed for '{name}' command")
+        if count >= len(words):
+            raise syntax_error()
+        call.spend(len(words) * KEY_STEPS)
+        self._call = call
+        self._destination = destination
+        self._result: _Scores = Keyed()
+        self._inputs = Inputs(call, words[1 : count + 1], destination, may_be_sorted=True)
+        self._weights = [1.0] * count
+        self._aggregate, self._limit, self._has_scores = _SUM, 0, False
+        position = count + 1
+        while position < len(words):
+            if position > PART_ITEMS:
+                pause_point()
+            option = words[position].upper()
+            length = count if option == b"WEIGHTS" else int(option != b"WITHSCORES")
+            if option not in allowed or position + length >= len(words):
+                raise syntax_error()
+            self._set_option(option, words[position + 1 : position + 1 + length])
+            position += 1 + length
+
+    def _set_option(self, option: bytes, values: tuple[bytes, ...]) -> None:
+        if option == b"WITHSCORES":
+            self._has_scores = True
+        elif option == b"WEIGHTS":
+            self._weights = [_parse_weight(each) for part in string_parts(values) for each in part]
+        elif option == b"LIMIT":
+            self._limit = parse_at_least(values[0], 0, "LIMIT can't be negative")
+        elif values[0].upper() in _AGGREGATES:
+            self._aggregate = _AGGREGATES[values[0].upper()]
+        else:
+            raise syntax_error()
+
+    def _pay_for_reading(self, value: Keyed[Any]) -> None:
+        self._call.spend(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
+        self._call.spend_from_level_7(len(value) * _GATHER_STEPS)
+
+    def _pay_for_looking_up(self, result: _Scores) -> None:
+        self._call.spend(len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP)
+        self._call.spend_from_level_7(len(result) * _GATHER_STEPS)
+
+    def _combine(self, total: float, score: float) -> float:
+        # The weight is applied in another loop: a compiler may fuse `a * b + c`, with one rounding.
+        if self._aggregate == _SUM:
+            return _number(total + score)
+        return score if (score < total if self._aggregate == _MIN else score > total) else total
+
+    def _add(self, number: int) -> None:
+        """Combines the result with the weighted scores of an input."""
+        result = self._result
+        value, weight, before = self._inputs.at(number), self._weights[number], len(result)
+        self._pay_for_reading(value)
+        for piece in value.pieces():
+            weighted = {member: _number(float(score) * weight) for member, score in piece.items()}
+            for member, score in weighted.items():
+                total = result.set(member, score)
+                if total is not None:
+                    result.set(member, self._combine(total, score))
+        self._inputs.count_taken(value, len(result) - before)
+
+    def _replace_result(self, result: _Scores) -> None:
+        self._result.release()
+        self._result = result
+
+    def unite(self) -> None:
+        for number in self._inputs.smallest_first():  # as Redis adds; it decides the rounding
+            self._add(number)
+
+    def intersect(self) -> None:
+        numbers = self._inputs.smallest_first()
+        self._add(numbers[0])
+        for number in numbers[1:]:
+            result, value, weight = self._result, self._inputs.at(number), self._weights[number]
+            self._pay_for_looking_up(result)
+            common: _Scores = Keyed()
+            for piece in result.pieces():
+                weighted = {  # they may be NaN
+                    member: float(found) * weight
+                    for member in piece
+                    if (found := value.get(member)) is not None
+                }
+                for member, score in weighted.items():
+                    common.set(member, self._combine(piece[member], score))
+            self._replace_result(common)
+
+    def subtract(self) -> None:
+        self._add(0)
+        for number in range(1, len(self._inputs.keys)):
+            result, value = self._result, self._inputs.at(number)
+            if len(value) < len(result):
+                self._pay_for_reading(value)
+                for piece in value.pieces():
+                    for member in piece:
+                        result.pop(member)
+                continue
+            self._pay_for_looking_up(result)
+            left: _Scores = Keyed()
+            for piece in result.pieces():
+                for member, score in piece.items():
+                    if value.get(member) is None:
+                        left.set(member, score)
+            self._replace_result(left)
+
+    def answer(self, combine: Callable[[], None]) -> Reply:
+        """Combines the inputs, and returns or stores the result."""
+        try:
+            combine()
+            key = self._destination
+            return self._reply(self._result) if key is None else self._store(key, self._result)
+        finally:
+            self._result.release()  # an error would drop it without a pause
+
+    def count_common(self) -> int:
+        if not self._limit:
+            try:
+                self.intersect()
+                return len(self._result)
+            finally:
+                self._result.release()
+        inputs, count = self._inputs, 0
+        numbers = inputs.smallest_first()
+        first, others = inputs.at(numbers[0]), numbers[1:]
+        if first.is_hashed:  # its first bucket is put in order
+            self._call.spend_from_level_7(
+                order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS)
+            )
+        for member in _in_order(first):
+            steps = _LOOKUP_STEPS + len(member) // BYTES_PER_STEP
+            self._call.spend(_SORT_STEPS + len(numbers) * steps)
+            count += all(inputs.at(number).get(member) is not None for number in others)
+            if count == self._limit:
+                break
+        return count
+
+    def _reply(self, result: _Scores) -> Reply:
+        steps = SCORED_STEPS if self._has_scores else MEMBER_STEPS
+        self._call.spend(len(result) * (_SORT_STEPS + steps))
+        self._call.check_reply(result.content_bytes)
+        members = members_of(self._entries(result))
+        # A score of the result may be -0, unlike that of an entry.
+        return pairs_of(members, result.get) if self._has_scores else members
+
+    def _store(self, destination: bytes, result: _Scores) -> int:
+        self._call.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
+        size = SortedSet().size_for(len(result), result.content_bytes)
+        check_replacement(self._call, destination, size)  # before the entries take their memory
+        entries = self._entries(result)
+        result.release()
+        return store(self._call, destination, entries)
+
+    def _entries(self, result: _Scores) -> list[bytes]:
+        self._call.spend_from_level_7(result.content_bytes // _SORTED_PER_STEP)
+        return entries_in(result)
+
+
+def _in_order(value: Keyed[Any]) -> Iterator[bytes]:
+    members = value.members
+    if isinstance(members, HashedDict):
+        for _, member, _ in members.items():
+            yield member
+    else:
+        yield from members
+
+
+def _parse_weight(text: bytes) -> float:
+    weight = parse_double(text)
+    if weight is None:
+        raise CommandError("weight value is not a float")
+    return weight
+
+
+def _number(score: float) -> float:
+    return 0.0 if math.isnan(score) else score
+
+
+@command(
+    "ZINTERCARD numkeys key [key ...] [LIMIT limit]",
+    "readonly movablekeys",
+    "How many members are in all of the sorted sets.",
+    keys=keys_to_read,
+)
+def zintercard(call: Call, *words: bytes) -> Reply:
+    return _Operation(call, "zintercard", words, b"LIMIT").count_common()
+
+
+@command(
+    f"ZINTER numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
+    "readonly movablekeys",
+    "The members that are in all of the sorted sets.",
+    keys=keys_to_read,
+)
+def zinter(call: Call, *words: bytes) -> Reply:
+    operation = _Operation(call, "zinter", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+    return operation.answer(operation.intersect)
+
+
+@command(
+    f"ZINTERSTORE destination numkeys key [key ...] {_WEIGHTED}",
+    "write denyoom movablekeys",
+    "Stores the result of `ZINTER` in a key. Answers how many members it has.",
+    keys=keys_to_store,
+)
+def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
+    operation = _Operation(
+        call, "zinterstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+    )
+    return operation.answer(operation.intersect)
+
+
+@command(
+    f"ZUNION numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
+    "readonly movablekeys",
+    "The members that are in any of the sorted sets.",
+    keys=keys_to_read,
+)
+def zunion(call: Call, *words: bytes) -> Reply:
+    operation = _Operation(call, "zunion", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+    return operation.answer(operation.unite)
+
+
+@command(
+    f"ZUNIONSTORE destination numkeys key [key ...] {_WEIGHTED}",
+    "write denyoom movablekeys",
+    "Stores the result of `ZUNION` in a key. Answers how many members it has.",
+    keys=keys_to_store,
+)
+def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
+    operation = _Operation(
+        call, "zunionstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+    )
+    return operation.answer(operation.unite)
+
+
+@command(
+    "ZDIFF numkeys key [key ...] [WITHSCORES]",
+    "readonly movablekeys",
+    "The members of the first sorted set that are in none of the others.",
+    keys=keys_to_read,
+)
+def zdiff(call: Call, *words: bytes) -> Reply:
+    operation = _Operation(call, "zdiff", words, b"WITHSCORES")
+    return operation.answer(operation.subtract)
+
+
+@command(
+    "ZDIFFSTORE destination numkeys key [key ...]",
+    "write denyoom movablekeys",
+    "Stores the result of `ZDIFF` in a key. Answers how many members it has.",
+    keys=keys_to_store,
+)
+def zdiffstore(call: Call, destination: bytes, *words: bytes) -> Reply:
+    operation = _Operation(call, "zdiffstore", words, destination=destination)
+    return operation.answer(operation.subtract)

@@ -1,0 +1,89 @@
+"""The three ways to name a range of a sorted set: by ranks, by scores, and by bytes of members."""
+
+from typing import Final
+
+from quorate.kv.commands.sorted_sets.results import BYTES_PER_STEP, SEARCH_STEPS
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.errors import CommandError
+from quorate.kv.table.context import Call
+from quorate.kv.table.parsing import index_range
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.doubles import parse_double
+
+_PROBE_STEPS: Final = 3
+
+
+class Bounds:
+    """The two ends of a range. Making them raises a `CommandError` if an argument is wrong."""
+
+    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
+        """Returns the first rank in the range and the first behind it; equal if it is empty."""
+        call.spend_from_level_7(SEARCH_STEPS)
+        return self._ranks(value)
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
+        raise NotImplementedError
+
+
+class RankBounds(Bounds):
+    """Both are included; a negative one counts from the end."""
+
+    def __init__(self, first: bytes, last: bytes, *, is_reversed: bool = False) -> None:
+        self._first, self._last = parse_integer(first), parse_integer(last)
+        self._is_reversed = is_reversed
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
+        length = len(value)
+        start, stop = index_range(self._first, self._last, length)
+        return (length - stop, length - start) if self._is_reversed else (start, stop)
+
+
+class ScoreBounds(Bounds):
+    """A score is included unless `(` stands before it."""
+
+    def __init__(self, low: bytes, high: bytes) -> None:
+        self._low, self._high = _parse_score(low), _parse_score(high)
+        self._excludes_low, self._excludes_high = low.startswith(b"("), high.startswith(b"(")
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
+        start = value.rank_after(self._low) if self._excludes_low else value.rank(self._low)
+        stop = value.rank(self._high) if self._excludes_high else value.rank_after(self._high)
+        return start, max(start, stop)
+
+
+def _parse_score(bound: bytes) -> float:
+    # Redis accepts more here than as a score: all that C's strtod reads to the end.
+    text = bound.removeprefix(b"(")
+    score = parse_double(text.lstrip(), may_saturate=True) if text else 0.0
+    if score is None:
+        raise CommandError("min or max is not a float")
+    return score
+
+
+class MemberBounds(Bounds):
+    """`[` includes a member and `(` excludes it; `-` is before all members and `+` behind them."""
+
+    def __init__(self, low: bytes, high: bytes) -> None:
+        for bound in (low, high):
+            if bound[:1] not in {b"[", b"("} and bound not in {b"-", b"+"}:
+                raise CommandError("min or max not valid string range item")
+        self._low, self._high = low, high
+
+    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
+        # Each step of a search may copy and compare as many bytes as its bound has.
+        each = _PROBE_STEPS + (len(self._low) + len(self._high)) // BYTES_PER_STEP
+        call.spend_from_level_7(each * len(value).bit_length())
+        return super().find(call, value)
+
+    def _ranks(self, value: SortedSet) -> tuple[int, int]:
+        start = _rank_at(value, self._low, is_behind=self._low.startswith(b"("))
+        stop = _rank_at(value, self._high, is_behind=self._high.startswith(b"["))
+        return start, max(start, stop)
+
+
+def _rank_at(value: SortedSet, bound: bytes, *, is_behind: bool) -> int:
+    if bound == b"-":
+        return 0
+    if bound == b"+":
+        return len(value)
+    return value.rank_by_bytes(bound[1:] + b"\0" if is_behind else bound[1:])

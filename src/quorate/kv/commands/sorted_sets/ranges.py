@@ -1,0 +1,173 @@
+"""The commands that read or count a range of a sorted set."""
+
+from typing import Final
+
+from quorate.kv.commands.sorted_sets.basic import command
+from quorate.kv.commands.sorted_sets.bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
+from quorate.kv.commands.sorted_sets.results import (
+    MEMBER_STEPS,
+    SCORED_STEPS,
+    STORE_STEPS,
+    read_entries,
+    reply_of,
+    store,
+)
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.errors import CommandError
+from quorate.kv.table.context import Call
+from quorate.kv.table.parsing import syntax_error
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.replies import Reply
+from quorate.slices import PART_ITEMS, pause_point
+
+_BY_RANK: Final = b"BYRANK"
+_BY_SCORE: Final = b"BYSCORE"
+_BY_BYTES: Final = b"BYLEX"
+
+
+class _Range:
+    """The arguments of `ZRANGE` behind the key.
+
+    Args:
+        words: two bounds, then options.
+        by: given by the older commands, which have neither an option for it nor `REV`.
+        is_reversed: whether such a command begins with the highest score.
+        is_stored: whether `WITHSCORES` is refused.
+    """
+
+    def __init__(
+        self,
+        words: tuple[bytes, ...],
+        by: bytes = b"",
+        *,
+        is_reversed: bool = False,
+        is_stored: bool = False,
+    ) -> None:
+        self._by, self._is_reversed, self._has_scores = by or _BY_RANK, is_reversed, False
+        self._offset, self._count = 0, -1
+        position = 2
+        while position < len(words):
+            if position > PART_ITEMS:
+                pause_point()
+            option = words[position].upper()
+            if option == b"WITHSCORES" and not is_stored:
+                self._has_scores = True
+            elif option == b"LIMIT" and position + 2 < len(words):
+                self._offset = parse_integer(words[position + 1])
+                self._count = parse_integer(words[position + 2])
+                position += 2
+            elif option == b"REV" and not by and not self._is_reversed:
+                self._is_reversed = True
+            elif option in {_BY_SCORE, _BY_BYTES} and not by and self._by == _BY_RANK:
+                self._by = option
+            else:
+                raise syntax_error()
+            position += 1
+        self._bounds = self._parse_bounds(words[0], words[1])
+
+    def _parse_bounds(self, first: bytes, last: bytes) -> Bounds:
+        if self._by == _BY_RANK:
+            if self._count != -1:
+                raise CommandError(
+                    "syntax error, LIMIT is only supported in combination with either BYSCORE or "
+                    "BYLEX"
+                )
+            return RankBounds(first, last, is_reversed=self._is_reversed)
+        low, high = (last, first) if self._is_reversed else (first, last)
+        if self._by == _BY_SCORE:
+            return ScoreBounds(low, high)
+        if self._has_scores:
+            raise CommandError("syntax error, WITHSCORES not supported in combination with BYLEX")
+        return MemberBounds(low, high)
+
+    def entries(self, call: Call, key: bytes, steps: int) -> list[bytes]:
+        """Returns the entries in ascending order, and spends `steps` for each."""
+        value = call.collection(key, SortedSet)
+        start, stop = self._bounds.find(call, value)
+        offset = 0 if self._by == _BY_RANK else self._offset
+        count = stop - start - offset
+        if self._count >= 0:
+            count = min(count, self._count)
+        if offset < 0 or count <= 0:
+            return []
+        start = stop - offset - count if self._is_reversed else start + offset
+        return read_entries(call, value, start, start + count, steps)
+
+    def reply(self, call: Call, key: bytes) -> Reply:
+        entries = self.entries(call, key, SCORED_STEPS if self._has_scores else MEMBER_STEPS)
+        if self._is_reversed:
+            entries.reverse()
+        return reply_of(call, entries, has_scores=self._has_scores)
+
+
+@command(
+    "ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
+    "write denyoom",
+    "Stores a range of a sorted set in a key. Answers how many members it has.",
+    keys="w r",
+)
+def zrangestore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
+    entries = _Range(words, is_stored=True).entries(call, source, STORE_STEPS)
+    return store(call, destination, entries)
+
+
+@command(
+    "ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
+    "readonly",
+    "The members of a sorted set between two ranks, scores or members.",
+)
+def zrange(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words).reply(call, key)
+
+
+@command("ZREVRANGE key start stop [WITHSCORES]", "readonly", "`ZRANGE` with `REV`.")
+def zrevrange(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words, _BY_RANK, is_reversed=True).reply(call, key)
+
+
+@command(
+    "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]",
+    "readonly",
+    "`ZRANGE` with `BYSCORE`.",
+)
+def zrangebyscore(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words, _BY_SCORE).reply(call, key)
+
+
+@command(
+    "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]",
+    "readonly",
+    "`ZRANGE` with `BYSCORE` and `REV`.",
+)
+def zrevrangebyscore(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words, _BY_SCORE, is_reversed=True).reply(call, key)
+
+
+@command("ZRANGEBYLEX key min max [LIMIT offset count]", "readonly", "`ZRANGE` with `BYLEX`.")
+def zrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words, _BY_BYTES).reply(call, key)
+
+
+@command(
+    "ZREVRANGEBYLEX key max min [LIMIT offset count]",
+    "readonly",
+    "`ZRANGE` with `BYLEX` and `REV`.",
+)
+def zrevrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
+    return _Range(words, _BY_BYTES, is_reversed=True).reply(call, key)
+
+
+@command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
+def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
+    start, stop = ScoreBounds(low, high).find(call, call.collection(key, SortedSet))
+    return stop - start
+
+
+@command(
+    "ZLEXCOUNT key min max",
+    "readonly fast",
+    "How many members are between two strings, if all scores are equal.",
+)
+def zlexcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
+    start, stop = MemberBounds(low, high).find(call, call.collection(key, SortedSet))
+    return stop - start

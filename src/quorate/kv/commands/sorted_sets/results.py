@@ -1,0 +1,85 @@
+"""Turns entries of a sorted set into a reply or a new key, and counts the steps for that."""
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.kv.commands.members import check_replacement
+from quorate.kv.data.collection import total_length
+from quorate.kv.data.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Call
+from quorate.protocol.replies import Reply, Shape, Shaped
+
+BYTES_PER_STEP: Final = 128
+"""Of members that are copied and hashed. This also limits the size of a stored result."""
+MEMBER_STEPS: Final = 3
+SCORED_STEPS: Final = 10
+"""For a member in a reply, without and with its score."""
+STORE_STEPS: Final = 9
+SEARCH_STEPS: Final = 15
+"""To find ranks in the order."""
+
+
+def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int) -> list[bytes]:
+    """Returns the entries from one rank to before another; spends `steps` for each, and bytes."""
+    call.spend((stop - start) * steps)
+    entries = value.entries(start, stop)
+    call.spend(total_length(entries) // BYTES_PER_STEP)
+    return entries
+
+
+def members_of(entries: list[bytes]) -> list[bytes]:
+    """Turns entries into their members, in place, so that only one of both takes up memory."""
+    start = 0
+    for part in string_parts(entries):
+        stop = start + len(part)
+        entries[start:stop] = [member_of(entry) for entry in part]
+        start = stop
+    return entries
+
+
+def with_scores(entries: list[bytes]) -> list[bytes | float]:
+    """Returns each member followed by its score. Uses up the list."""
+    items: list[bytes | float] = []
+    for part in string_parts(entries):
+        for entry in part:
+            items.append(member_of(entry))
+            items.append(score_of(entry))
+    release(entries)
+    return items
+
+
+def pairs_of(members: list[bytes], score: Callable[[bytes], float | None]) -> Reply:
+    """Returns pairs of member and score, for members without entries at hand. Uses up the list."""
+    items: list[bytes | float | None] = []
+    for part in string_parts(members):
+        for member in part:
+            items.append(member)
+            items.append(score(member))
+    release(members)
+    return Shaped(Shape.PAIRS, items)
+
+
+def reply_of(call: Call, entries: list[bytes], *, has_scores: bool) -> Reply:
+    """Returns the members, or pairs of member and score."""
+    call.check_reply(total_length(entries))
+    if has_scores:
+        return Shaped(Shape.PAIRS, with_scores(entries))
+    return members_of(entries)
+
+
+def store(call: Call, destination: bytes, entries: list[bytes]) -> int:
+    """Replaces a key by a sorted set, and returns its length. Uses up the list.
+
+    The caller spends `STORE_STEPS` for each entry.
+    """
+    result, count = SortedSet(), len(entries)
+    length = total_length(entries) - SCORE_BYTES * count
+    check_replacement(call, destination, result.size_for(count, length))
+    if entries:
+        result.load(entries)
+        release(entries)
+        call.database.set(destination, result)
+    elif call.database.get(destination) is not None:
+        call.database.delete(destination)
+    return count

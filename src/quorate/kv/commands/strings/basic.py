@@ -1,0 +1,419 @@
+"""The commands on strings."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.kv.commands.members import check_replacement
+from quorate.kv.data.packing import KEY_BYTES
+from quorate.kv.data.values import Growing, String, wrong_type
+from quorate.kv.errors import CommandError
+from quorate.kv.string_parts import copy_string, frozen
+from quorate.kv.table.access import READ, WRITE, UsedKeys
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import ALWAYS, Family
+from quorate.kv.table.syntax import Options, parse_integer
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.replies import OK, Reply
+from quorate.slices import in_parts, pause_point
+
+STRINGS = Family("string", "Strings")
+
+_EXPIRY = "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
+
+KEYS_PER_PART: Final = 64
+"""Between two pause points. A key may be long, or hold a thousand members that are freed."""
+LOOKUP_STEPS: Final = 6
+UNPACK_STEPS: Final = 30
+"""To look at a key that holds a collection, which may be packed."""
+CHANGE_STEPS: Final = 12
+"""To set or remove one of several keys."""
+DEADLINE_STEPS: Final = 25
+
+
+def string_in(call: Call, key: bytes) -> String | None:
+    """Returns the string in a key, or None if it does not exist."""
+    value = call.database.get(key)
+    if value is None or isinstance(value, (bytes, Growing)):  # quicker than with `String`
+        return value
+    raise wrong_type()
+
+
+def _pause_at(number: int) -> None:
+    """Pauses a loop over keys now and then. For a few keys it is cheaper than `in_parts`."""
+    if number % KEYS_PER_PART == KEYS_PER_PART - 1:
+        pause_point()
+
+
+def strings_in(call: Call, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
+    """Returns the string in each key, or None. Another type is an error if `is_strict`."""
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    strings: list[String | None] = []
+    for number, key in enumerate(keys):
+        _pause_at(number)
+        value = call.database.get(key)
+        if value is None or isinstance(value, String):
+            strings.append(value)
+        elif is_strict:
+            raise wrong_type()
+        else:
+            call.spend_from_level_7(UNPACK_STEPS)
+            strings.append(None)
+    return strings
+
+
+def length_of(strings: Sequence[String | None]) -> int:
+    """Returns how many bytes these strings have together."""
+    length = 0
+    for number, string in enumerate(strings):
+        _pause_at(number)
+        if string is not None:
+            length += len(string)
+    return length
+
+
+def as_reply(call: Call, strings: list[String | None]) -> list[bytes | None]:
+    """Returns the strings as bytes, unless they are too long for a reply."""
+    length = length_of(strings)
+    call.check_reply(length)
+    call.spend_from_level_7(length // COPIED_PER_STEP)
+    reply: list[bytes | None] = []
+    for number, string in enumerate(strings):
+        _pause_at(number)
+        reply.append(string if string is None or type(string) is bytes else copy_string(string))
+    return reply
+
+
+def check_room(call: Call, key: bytes, length: int) -> None:
+    """Refuses a command if the key cannot get a string of this length; see `Call.check_growth`."""
+    size = KEY_BYTES + len(key) + length
+    if not call.keyspace.has_room_for(size):  # rare, so most writes save a lookup
+        check_replacement(call, key, size)
+
+
+def lengthened(
+    call: Call, key: bytes, old: String | None, length: int, parts: list[tuple[int, int]]
+) -> Growing:
+    """Pays for the zeros that `Database.growing` adds to the old string, and calls it.
+
+    That may copy the string first, on some servers and not on others. It does so once for each
+    string and snapshot, and is not counted: else each `SETBIT` would cost the whole string.
+    """
+    added = length - (0 if old is None else len(old))
+    if added > 0:
+        call.spend_from_level_7(added // COPIED_PER_STEP)
+        check_room(call, key, length)
+    return call.database.growing(key, length, parts)
+
+
+def _set(call: Call, key: bytes, value: bytes, deadline_ms: int | None = None) -> Reply:
+    if len(value) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    if deadline_ms is not None:
+        call.spend_from_level_7(DEADLINE_STEPS)
+    check_room(call, key, len(value))
+    call.database.set(key, value, deadline_ms)
+    return OK
+
+
+@STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.")
+def get(call: Call, key: bytes) -> Reply:
+    value = string_in(call, key)
+    if value is None:
+        return None
+    if call.counts_all_work:
+        call.check_reply(len(value))
+    return value if type(value) is bytes else copy_string(value)
+
+
+@STRINGS.command(
+    "MGET key [key ...]",
+    "readonly fast",
+    "The values of several keys, all of one instant. A key that does not exist, or holds no "
+    "string, gives nil.",
+)
+def mget(call: Call, *keys: bytes) -> Reply:
+    return as_reply(call, strings_in(call, keys, is_strict=False))
+
+
+@STRINGS.command(
+    "STRLEN key",
+    "readonly fast",
+    "The length of a value in bytes; 0 if the key does not exist.",
+    keys="-",
+)
+def strlen(call: Call, key: bytes) -> Reply:
+    return len(string_in(call, key) or b"")
+
+
+def _key_of_set(words: list[bytes]) -> UsedKeys:
+    for number in range(3, len(words)):
+        _pause_at(number)  # options may repeat
+        if words[number][:5].upper() in {b"GET", b"IFEQ"}:
+            return [(words[1], READ | WRITE)]
+    return [(words[1], WRITE)]
+
+
+@STRINGS.command(
+    f"SET key value [NX | XX | IFEQ comparison-value] [GET] [{_EXPIRY} | KEEPTTL]",
+    "write denyoom",
+    "Sets the value of a key: always, or only if it does not exist (NX), exists (XX) or has a "
+    "certain value (IFEQ). Answers OK, or nil if it was not set; with GET, the old value.",
+    value_option="GET",
+    keys=_key_of_set,
+)
+def set_(call: Call, key: bytes, value: bytes) -> Reply:
+    database, options = call.database, call.options
+    if not options:
+        return _set(call, key, value)
+    if len(value) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    deadline_ms = _deadline(call, options, "set")
+    compares = "IFEQ" in options
+    if "GET" in options:
+        previous = _string_to_answer(call, key)
+    else:
+        previous = string_in(call, key) if compares else None
+    old = database.get(key)
+    refusal = "XX" if old is None else "NX"
+    if refusal not in options and (not compares or previous == options["IFEQ"]):
+        if "KEEPTTL" in options and old is not None:
+            deadline_ms = database.deadline(key)
+        _set(call, key, value, deadline_ms)
+    elif "GET" not in options:
+        return None
+    if "GET" not in options:
+        return OK
+    return None if previous is None else frozen(previous)
+
+
+def _deadline(call: Call, options: Options, command: str) -> int | None:
+    """Returns when a key expires by the options of a command; None if they do not say.
+
+    Raises:
+        CommandError: the time is not positive, or too far away.
+    """
+    for name, unit_ms, is_date in (
+        ("EX", 1000, False),
+        ("PX", 1, False),
+        ("EXAT", 1000, True),
+        ("PXAT", 1, True),
+    ):
+        if name in options:
+            start_ms = 0 if is_date else call.time_ms
+            time = options[name]
+            assert isinstance(time, int)
+            if not 0 < time <= (MAX_INTEGER - start_ms) // unit_ms:
+                raise CommandError(f"invalid expire time in '{command}' command")
+            time_ms = time * unit_ms
+            return call.keyspace.clock.time_of(time_ms) if is_date else start_ms + time_ms
+    return None
+
+
+@STRINGS.command(
+    "MSET key value [key value ...]",
+    "write denyoom",
+    "Sets several keys at one instant. Answers OK.",
+)
+def mset(call: Call, *pairs: bytes) -> Reply:
+    database, count, size = call.database, len(pairs) // 2, 0
+    call.spend_from_level_7(CHANGE_STEPS * count)
+    for number in range(count):
+        _pause_at(number)
+        key, value = pairs[2 * number], pairs[2 * number + 1]
+        if len(value) > call.keyspace.max_value_bytes:
+            raise call.keyspace.too_long()
+        size += KEY_BYTES + len(key) + len(value)
+    if call.counts_all_work and not call.keyspace.has_room_for(size):
+        call.check_growth(size - _size_of_distinct(call, pairs[::2]))
+    for number in range(count):
+        _pause_at(number)
+        database.set(pairs[2 * number], pairs[2 * number + 1])
+    return OK
+
+
+def _size_of_distinct(call: Call, keys: Sequence[bytes]) -> int:
+    """Returns the computed memory of those keys that exist."""
+    call.spend(LOOKUP_STEPS * len(keys))
+    seen: set[bytes] = set()
+    total = 0
+    for part in in_parts(keys, KEYS_PER_PART):
+        for key in part:
+            size = call.database.size_of(key)
+            if size is not None and key not in seen:
+                seen.add(key)
+                total += size
+    return total
+
+
+@STRINGS.command(
+    "APPEND key value",
+    "write denyoom fast",
+    "Appends to the value of a key, which begins empty. Answers the new length.",
+)
+def append(call: Call, key: bytes, value: bytes) -> Reply:
+    length = len(string_in(call, key) or b"") + len(value)
+    if length > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    check_room(call, key, length)
+    return call.database.append(key, value)
+
+
+@STRINGS.command(
+    "SETNX key value",
+    "write denyoom fast",
+    "Sets the value of a key that does not exist. Answers 1, or 0 if it does.",
+    level=2,
+)
+def setnx(call: Call, key: bytes, value: bytes) -> Reply:
+    if call.database.get(key) is not None:
+        return 0
+    _set(call, key, value)
+    return 1
+
+
+@STRINGS.command(
+    "SETEX key seconds value",
+    "write denyoom",
+    "Sets the value of a key that expires. Answers OK.",
+    level=2,
+)
+def setex(call: Call, key: bytes, seconds: int, value: bytes) -> Reply:
+    deadline_ms = _deadline(call, {"EX": seconds}, "setex")
+    return _set(call, key, value, deadline_ms)
+
+
+@STRINGS.command(
+    "PSETEX key milliseconds value",
+    "write denyoom",
+    "Sets the value of a key that expires. Answers OK.",
+    level=2,
+)
+def psetex(call: Call, key: bytes, milliseconds: int, value: bytes) -> Reply:
+    deadline_ms = _deadline(call, {"PX": milliseconds}, "psetex")
+    return _set(call, key, value, deadline_ms)
+
+
+@STRINGS.command(
+    "MSETNX key value [key value ...]",
+    "write denyoom",
+    "Sets several keys at one instant, if none of them exists. Answers 1, or 0 if one does.",
+    level=2,
+)
+def msetnx(call: Call, *pairs: bytes) -> Reply:
+    call.spend_from_level_7(LOOKUP_STEPS * len(pairs) // 2)
+    for part in in_parts(pairs, 2 * KEYS_PER_PART):
+        if any(call.database.get(key) is not None for key in part[::2]):
+            return 0
+    mset(call, *pairs)
+    return 1
+
+
+def _string_to_answer(call: Call, key: bytes) -> String | None:
+    """Returns the value with which a write answers. It has many copies on its way to the client."""
+    value = string_in(call, key)
+    if value is not None and call.counts_all_work:
+        call.check_reply(len(value))
+    return value
+
+
+@STRINGS.command(
+    "GETSET key value",
+    "write denyoom fast",
+    "Sets the value of a key. Answers the old one, or nil.",
+    level=2,
+    value_option=ALWAYS,
+    keys="rw",
+)
+def getset(call: Call, key: bytes, value: bytes) -> Reply:
+    old = _string_to_answer(call, key)
+    _set(call, key, value)
+    return None if old is None else frozen(old)
+
+
+@STRINGS.command(
+    "GETDEL key",
+    "write fast",
+    "Removes a key. Answers the value that it had, or nil.",
+    level=2,
+    value_option=ALWAYS,
+    keys="rw",
+)
+def getdel(call: Call, key: bytes) -> Reply:
+    old = _string_to_answer(call, key)
+    if old is None:
+        return None
+    call.database.delete(key)
+    return frozen(old)
+
+
+@STRINGS.command(
+    f"GETEX key [{_EXPIRY} | PERSIST]",
+    "write fast",
+    "The value of a key, or nil. The options change when it expires.",
+    level=2,
+    value_option=ALWAYS,
+    keys="rw",
+)
+def getex(call: Call, key: bytes) -> Reply:
+    database, options = call.database, call.options
+    value = _string_to_answer(call, key)
+    if value is None:
+        return None
+    deadline_ms = _deadline(call, options, "getex")
+    if options:
+        call.spend_from_level_7(DEADLINE_STEPS)
+    reply = frozen(value)
+    if deadline_ms is not None and deadline_ms <= call.time_ms:
+        database.delete(key)
+    elif options:
+        database.set(key, value, deadline_ms)
+    return reply
+
+
+def _part(call: Call, key: bytes, start: int, end: int) -> bytes:
+    """Returns the bytes from one position to another, which belongs to them."""
+    value = string_in(call, key) or b""
+    if start < 0 and end < 0 and start > end:
+        return b""
+    start, end = [max(0, at + len(value) if at < 0 else at) for at in (start, end)]
+    if call.counts_all_work:
+        call.check_reply(min(end + 1, len(value)) - start)
+    return copy_string(value, start, min(end + 1, len(value)))
+
+
+@STRINGS.command(
+    "GETRANGE key start end",
+    "readonly",
+    "A part of a value, the end included. Negative positions count from the end of the value.",
+    level=2,
+)
+def getrange(call: Call, key: bytes, start: int, end: int) -> Reply:
+    return _part(call, key, start, end)
+
+
+@STRINGS.command("SUBSTR key start end", "readonly", "The old name of `GETRANGE`.", level=2)
+def substr(call: Call, key: bytes, start: int, end: int) -> Reply:
+    return _part(call, key, start, end)
+
+
+@STRINGS.command(
+    "SETRANGE key offset value",
+    "write denyoom",
+    "Replaces a part of a value, from an offset on. A shorter value is filled up with zeros. "
+    "Answers the new length.",
+    level=2,
+)
+def setrange(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
+    start = parse_integer(offset)
+    if start < 0:
+        raise CommandError("offset is out of range")
+    old = string_in(call, key)
+    if not value:
+        return len(old or b"")
+    if start + len(value) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    stop = start + len(value)
+    string = lengthened(call, key, old, stop, [(start, stop)])
+    string[start:stop] = value
+    return len(string)

@@ -1,0 +1,195 @@
+"""The commands on integers of any width in the bits of a string."""
+
+from collections.abc import Iterator
+from itertools import islice
+
+import msgspec
+
+from quorate.kv.commands.strings.basic import lengthened, string_in
+from quorate.kv.commands.strings.bits import BITS, parse_offset
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release
+from quorate.kv.table.access import READ, WRITE, UsedKeys
+from quorate.kv.table.context import Call
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.replies import Reply
+from quorate.slices import in_parts, pause_point
+
+_LENGTHS = {b"GET": 3, b"SET": 4, b"INCRBY": 4, b"OVERFLOW": 2}
+_OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")
+_LEVEL_3_MAX_OPERATIONS = 500
+_WORD_STEPS = 16
+_OPERATIONS_PER_PART = 256
+_WRONG_TYPE = (
+    "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
+)
+
+
+class _Field(msgspec.Struct, frozen=True, gc=False):
+    """Where an integer stands.
+
+    Attributes:
+        start: its first bit.
+        bits: its width.
+        least: the least integer that it can hold.
+    """
+
+    start: int
+    bits: int
+    least: int
+
+    @property
+    def end(self) -> int:
+        """The bit behind the last one."""
+        return self.start + self.bits
+
+    def read(self, string: bytes | bytearray) -> int:
+        """Returns the integer; what is behind the end of the string counts as 0."""
+        first, last = self.start // 8, -(-self.end // 8)
+        part = int.from_bytes(string[first:last].ljust(last - first, b"\0"))
+        return self._wrapped(part >> -self.end % 8)
+
+    def write(self, string: bytearray, number: int) -> None:
+        """Writes an integer into a string that is long enough."""
+        first, last = self.start // 8, -(-self.end // 8)
+        shift, mask = -self.end % 8, (1 << self.bits) - 1
+        others = int.from_bytes(string[first:last]) & ~(mask << shift)
+        string[first:last] = (others | (number & mask) << shift).to_bytes(last - first)
+
+    def _wrapped(self, number: int) -> int:
+        return (number - self.least & (1 << self.bits) - 1) + self.least
+
+    def fit(self, number: int, overflow: bytes) -> int | None:
+        """Returns an integer that the field can hold; None if the operation fails."""
+        most = self.least + (1 << self.bits) - 1
+        if self.least <= number <= most:
+            return number
+        if overflow == b"FAIL":
+            return None
+        if overflow == b"SAT":
+            return most if number > most else self.least
+        return self._wrapped(number)
+
+
+class _Operation(msgspec.Struct, frozen=True, gc=False):
+    """One operation; `number` is the value or the increment."""
+
+    name: bytes
+    field: _Field
+    overflow: bytes
+    number: int = 0
+
+
+def _field(call: Call, type_: bytes, offset: bytes) -> _Field:
+    try:
+        bits = parse_integer(type_[1:])
+    except CommandError:
+        bits = 0
+    is_signed = type_[:1] == b"i"
+    if type_[:1] not in {b"i", b"u"} or not 0 < bits <= 63 + is_signed:
+        raise CommandError(_WRONG_TYPE)
+    unit = bits if offset.startswith(b"#") else 1
+    start = unit * parse_offset(call, offset.removeprefix(b"#"), unit)
+    return _Field(start, bits, -(1 << bits - 1) if is_signed else 0)
+
+
+def _operations(call: Call, words: tuple[bytes, ...]) -> list[_Operation]:
+    if call.counts_all_work:
+        call.spend(_WORD_STEPS * len(words))
+        return [*_parse(call, words)]
+    operations = [*islice(_parse(call, words), _LEVEL_3_MAX_OPERATIONS + 1)]
+    if len(operations) > _LEVEL_3_MAX_OPERATIONS:
+        raise CommandError(f"BITFIELD takes up to {_LEVEL_3_MAX_OPERATIONS} operations")
+    return operations
+
+
+def _parse(call: Call, words: tuple[bytes, ...]) -> Iterator[_Operation]:
+    overflow, position = b"WRAP", 0
+    while position < len(words):
+        pause_point()
+        name = words[position].upper()
+        length = _LENGTHS.get(name, 0)
+        arguments = words[position + 1 : position + length]
+        if not length or len(arguments) < length - 1:
+            raise CommandError("syntax error")
+        position += length
+        if name == b"OVERFLOW":
+            overflow = arguments[0].upper()
+            if overflow not in _OVERFLOWS:
+                raise CommandError("Invalid OVERFLOW type specified")
+            continue
+        field = _field(call, arguments[0], arguments[1])
+        number = parse_integer(arguments[2]) if length == _LENGTHS[b"SET"] else 0
+        yield _Operation(name, field, overflow, number)
+
+
+def _execute(string: bytearray, operation: _Operation) -> int | None:
+    """Executes a write; returns its reply."""
+    field, number = operation.field, operation.number
+    old = field.read(string)
+    if operation.name == b"INCRBY":
+        number += old
+    elif field.least == 0:
+        number &= 2**64 - 1
+    new = field.fit(number, operation.overflow)
+    if new is None:
+        return None
+    field.write(string, new)
+    return new if operation.name == b"INCRBY" else old
+
+
+def _each(operations: list[_Operation]) -> Iterator[_Operation]:
+    """Yields the operations, with pause points."""
+    for part in in_parts(operations, _OPERATIONS_PER_PART):
+        yield from part
+
+
+def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
+    writes = any(
+        word[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(words[2:]) for word in part
+    )
+    return [(words[1], READ | WRITE if writes else READ)]
+
+
+@BITS.command(
+    "BITFIELD key [operation ...]",
+    "write denyoom",
+    "Integers of any width in a string. Each operation is `GET type offset`, `SET type offset "
+    "value` or `INCRBY type offset increment`, with a type such as u8 or i16. `OVERFLOW WRAP`, "
+    "`SAT` or `FAIL` says what happens to integers that are too large. Answers an array.",
+    level=3,
+    keys=_key_of_bitfield,
+)
+def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
+    operations = _operations(call, words)
+    value = string_in(call, key)
+    end = max((each.field.end for each in _each(operations) if each.name != b"GET"), default=0)
+    if not end:
+        return [each.field.read(value or b"") for each in _each(operations)]
+    length = -(-end // 8)
+    lengthened(call, key, value, length, [(0, 0)])  # an undo has to know the old length
+    replies: list[int | None] = []
+    for part in in_parts(operations, _OPERATIONS_PER_PART):
+        fields = [each.field for each in part if each.name != b"GET"]
+        written = [(field.start // 8, -(-field.end // 8)) for field in fields]
+        string = call.database.growing(key, length, written)
+        replies += [
+            each.field.read(string) if each.name == b"GET" else _execute(string, each)
+            for each in part
+        ]
+    release(operations)
+    return replies
+
+
+@BITS.command(
+    "BITFIELD_RO key [operation ...]",
+    "readonly fast",
+    "The same with `GET` only.",
+    level=3,
+)
+def bitfield_ro(call: Call, key: bytes, *words: bytes) -> Reply:
+    operations = _operations(call, words)
+    if any(each.name != b"GET" for each in _each(operations)):
+        raise CommandError("BITFIELD_RO only supports the GET subcommand")
+    value = string_in(call, key) or b""
+    return [each.field.read(value) for each in _each(operations)]

@@ -1,0 +1,236 @@
+"""The commands on the bits of strings. The first bit is the highest one of the first byte."""
+
+import operator
+from collections.abc import Callable, Iterator
+from functools import reduce
+
+from quorate.kv.commands.strings.basic import (
+    check_room,
+    length_of,
+    lengthened,
+    string_in,
+    strings_in,
+)
+from quorate.kv.data.values import String
+from quorate.kv.errors import CommandError
+from quorate.kv.string_parts import joined
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.syntax import parse_integer
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.replies import Reply
+from quorate.slices import in_parts, pause_point
+
+BITS = Family("bitmap", "Bits of strings")
+
+_OPERATIONS: dict[bytes, Callable[[int, int], int]] = {
+    b"AND": operator.and_,
+    b"OR": operator.or_,
+    b"XOR": operator.xor,
+}
+
+
+_PART_BYTES = 64 * 1024
+"""This much of a string is turned into an integer at a time."""
+_UNIFORM = (bytes(_PART_BYTES), b"\xff" * _PART_BYTES)
+_CONVERTED_PER_STEP = 48
+"""Bytes that are turned into an integer, or back."""
+_OPERAND_STEPS = 8
+_OPERANDS_PER_PART = 16
+
+MAX_WORK = 4 * 1024 * 1024
+"""Before level 7, commands that look at more bytes are refused."""
+_LEVEL_6_BYTES_PER_STEP = 32
+
+
+def _check_old_limit(call: Call, size: int) -> None:
+    if size > MAX_WORK:
+        raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
+    if call.is_scripted:
+        call.spend(size // _LEVEL_6_BYTES_PER_STEP)
+
+
+def parse_offset(call: Call, offset: bytes, unit: int = 1) -> int:
+    """Returns the number of a bit, or of a group of `unit` bits, that a string can have."""
+    try:
+        number = parse_integer(offset)
+    except CommandError:
+        number = -1
+    if not 0 <= unit * number < 8 * call.keyspace.max_value_bytes:
+        raise CommandError("bit offset is not an integer or out of range")
+    return number
+
+
+def _place(call: Call, offset: bytes) -> tuple[int, int]:
+    """Returns the byte that has a bit, and the value of the bit in it."""
+    number = parse_offset(call, offset)
+    return number // 8, 0x80 >> number % 8
+
+
+@BITS.command("GETBIT key offset", "readonly fast", "One bit; 0 behind the end.", level=2)
+def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
+    position, mask = _place(call, offset)
+    value = string_in(call, key) or b""
+    return int(position < len(value) and value[position] & mask > 0)
+
+
+@BITS.command(
+    "SETBIT key offset value",
+    "write denyoom",
+    "Sets one bit to 0 or 1, in a string that grows to have it. Answers the old bit.",
+    level=2,
+    keys="rw",
+)
+def setbit(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
+    position, mask = _place(call, offset)
+    if value not in {b"0", b"1"}:
+        raise CommandError("bit is not an integer or out of range")
+    string = lengthened(call, key, string_in(call, key), position + 1, [(position, position + 1)])
+    old = string[position]
+    string[position] = old | mask if value == b"1" else old & ~mask
+    return int(old & mask > 0)
+
+
+def _range(length: int, words: tuple[bytes, ...]) -> tuple[int, int]:
+    """Returns the first bit of a range, and the one behind the last."""
+    start = parse_integer(words[0]) if words else 0
+    end = parse_integer(words[1]) if len(words) > 1 else -1
+    unit = words[2].upper() if len(words) > 2 else b"BYTE"
+    if unit not in {b"BYTE", b"BIT"}:
+        raise CommandError("syntax error")
+    bits = 1 if unit == b"BIT" else 8
+    units = 8 * length // bits
+    start, end = (max(0, at + units if at < 0 else at) for at in (start, end))
+    return bits * start, bits * min(end + 1, units)
+
+
+def _parts(call: Call, start: int, end: int) -> Iterator[tuple[int, int]]:
+    """Cuts a range of bits into shorter ones, with pause points between them."""
+    if start < end and not call.counts_all_work:
+        _check_old_limit(call, (end - start) // 8)
+    while start < end:
+        stop = min(end, 8 * (start // 8 + _PART_BYTES))
+        yield start, stop
+        start = stop
+        if start < end:
+            pause_point()
+
+
+def _bits(value: String, start: int, end: int) -> int:
+    """Returns the bits from `start` to before `end` as an integer."""
+    number = int.from_bytes(value[start // 8 : -(-end // 8)])
+    if start % 8 or end % 8:
+        return number >> -end % 8 & (1 << end - start) - 1
+    return number
+
+
+@BITS.command(
+    "BITCOUNT key [start end [BYTE | BIT]]",
+    "readonly",
+    "How many bits are 1, in a range of bytes or bits. Negative positions count from the end.",
+    level=2,
+    is_slow=True,
+)
+def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
+    if len(words) == 1:
+        raise CommandError("syntax error")
+    value = string_in(call, key) or b""
+    start, end = _range(len(value), words)
+    call.spend_from_level_7(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
+    return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(call, start, end))
+
+
+@BITS.command(
+    "BITPOS key bit [start [end [BYTE | BIT]]]",
+    "readonly",
+    "The position of the first bit that is 0 or 1, in a range of bytes or bits; -1 if there is "
+    "none. Without an end, the bits behind the string are 0.",
+    level=2,
+    is_slow=True,
+)
+def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
+    if parse_integer(bit) not in {0, 1}:
+        raise CommandError("The bit argument must be 1 or 0.")
+    value = string_in(call, key)
+    if value is None:
+        return -1 if bit == b"1" else 0
+    start, end = _range(len(value), words)
+    if start >= end:
+        return -1
+    skipped = _UNIFORM[bit == b"0"]
+    for first, stop in _parts(call, start, end):
+        size = (stop - first) // 8
+        call.spend_from_level_7(size // COPIED_PER_STEP)
+        if value.startswith(skipped, first // 8):
+            continue
+        call.spend_from_level_7(size // _CONVERTED_PER_STEP)
+        found = _bits(value, first, stop)
+        if bit == b"0":
+            found ^= (1 << stop - first) - 1
+        if found:
+            return stop - found.bit_length()
+    return end if bit == b"0" and len(words) < 2 else -1
+
+
+@BITS.command(
+    "BITOP operation destkey key [key ...]",
+    "write denyoom",
+    "Sets a key to the AND, OR or XOR of the bits of strings, or to the NOT of one. Shorter ones "
+    "are filled up with 0. Answers the length in bytes.",
+    level=2,
+    is_slow=True,
+    keys="w r",
+)
+def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
+    name = operation.upper()
+    if name not in _OPERATIONS and name != b"NOT":
+        raise CommandError("syntax error")
+    if name == b"NOT" and len(keys) > 1:
+        raise CommandError("BITOP NOT must be called with a single source key.")
+    strings = strings_in(call, keys, is_strict=True)
+    values = [string for part in in_parts(strings) for string in part if string]
+    length = max(max(map(len, part), default=0) for part in in_parts(values))
+    size = length_of(values)
+    if call.counts_all_work:
+        call.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
+    else:
+        _check_old_limit(call, size)
+        if call.is_scripted:  # as if short strings were filled up
+            call.spend(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
+    if not length:
+        call.database.delete(destination)
+        return 0
+    check_room(call, destination, length)
+    if name == b"AND" and len(values) < len(keys):
+        values = []
+    call.database.set(destination, joined(_combined(name, values, length), length))
+    return length
+
+
+def _combined(name: bytes, values: list[String], length: int) -> Iterator[bytes]:
+    """Yields the result of `BITOP` in parts, but for zeros at its end.
+
+    The first byte is the lowest one of an integer, so a short string needs no filling.
+    """
+    operation = _OPERATIONS[b"XOR" if name == b"NOT" else name]
+    for start in range(0, length, _PART_BYTES):
+        if not values:
+            return
+        stop = min(start + _PART_BYTES, length)
+        # Short operands are combined among themselves: each costs its own length only.
+        by_magnitude: dict[int, int] = {}
+        longer: list[String] = []
+        for part in in_parts(values, _OPERANDS_PER_PART):
+            for value in part:
+                piece = value[start:stop]
+                number, magnitude = int.from_bytes(piece, "little"), len(piece).bit_length()
+                if magnitude in by_magnitude:
+                    number = operation(by_magnitude[magnitude], number)
+                by_magnitude[magnitude] = number
+                if len(value) > stop:
+                    longer.append(value)
+        result = reduce(operation, by_magnitude.values())
+        if name == b"NOT":
+            result ^= (1 << 8 * (stop - start)) - 1
+        yield result.to_bytes(stop - start, "little")
+        values = [] if name == b"AND" and len(longer) < len(values) else longer

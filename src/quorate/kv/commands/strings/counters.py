@@ -1,0 +1,99 @@
+"""The commands that add to numbers in strings."""
+
+from typing import Final
+
+from quorate.kv.commands.strings.basic import check_room, string_in
+from quorate.kv.commands.strings.long_double import LONGEST_FLOAT, add, format_float, parse_float
+from quorate.kv.data.values import String
+from quorate.kv.errors import CommandError
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.replies import Reply
+
+COUNTERS = Family("string", "Numbers in strings")
+_DECIMAL = b"%d"  # with a literal format, mypyc never frees a number of 63 bits
+_LONGEST_INTEGER: Final = 20
+_FLOAT_STEPS: Final = 300
+
+
+def _beginning(string: String, longest: int) -> bytes:
+    """Returns a number's text. Of a longer string, only enough is copied to refuse it."""
+    return bytes(string if len(string) <= longest else string[: longest + 1])
+
+
+def _add(call: Call, key: bytes, increment: int) -> int:
+    database = call.database
+    old = string_in(call, key)
+    total = (0 if old is None else parse_integer(_beginning(old, _LONGEST_INTEGER))) + increment
+    if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
+        raise CommandError("increment or decrement would overflow")
+    if old is None:
+        check_room(call, key, _LONGEST_INTEGER)
+    database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
+    return total
+
+
+@COUNTERS.command(
+    "INCR key",
+    "write denyoom fast",
+    "Adds 1 to the integer in a key, which begins with 0. Answers the sum.",
+    level=2,
+    keys="rw",
+)
+def incr(call: Call, key: bytes) -> Reply:
+    return _add(call, key, 1)
+
+
+@COUNTERS.command(
+    "DECR key",
+    "write denyoom fast",
+    "Subtracts 1 from the integer in a key, which begins with 0. Answers the difference.",
+    level=2,
+    keys="rw",
+)
+def decr(call: Call, key: bytes) -> Reply:
+    return _add(call, key, -1)
+
+
+@COUNTERS.command(
+    "INCRBY key increment",
+    "write denyoom fast",
+    "Adds to the integer in a key, which begins with 0. Answers the sum.",
+    level=2,
+    keys="rw",
+)
+def incrby(call: Call, key: bytes, increment: int) -> Reply:
+    return _add(call, key, increment)
+
+
+@COUNTERS.command(
+    "DECRBY key decrement",
+    "write denyoom fast",
+    "Subtracts from the integer in a key, which begins with 0. Answers the difference.",
+    level=2,
+    keys="rw",
+)
+def decrby(call: Call, key: bytes, decrement: int) -> Reply:
+    if decrement < -MAX_INTEGER:
+        raise CommandError("decrement would overflow")
+    return _add(call, key, -decrement)
+
+
+@COUNTERS.command(
+    "INCRBYFLOAT key number",
+    "write denyoom fast",
+    "Adds to the number in a key, which begins with 0. Answers the sum, with up to 17 decimals.",
+    level=2,
+    keys="rw",
+)
+def incrbyfloat(call: Call, key: bytes, number: bytes) -> Reply:
+    database = call.database
+    old = string_in(call, key)
+    call.spend_from_level_7(_FLOAT_STEPS)
+    before = parse_float(b"0" if old is None else _beginning(old, LONGEST_FLOAT))
+    total = format_float(add(before, parse_float(number)))
+    check_room(call, key, len(total))
+    database.set(key, total, None if old is None else database.deadline(key))
+    return total

@@ -1,0 +1,154 @@
+"""The commands on HyperLogLogs: strings that estimate how many distinct elements were added."""
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.strings.basic import KEYS_PER_PART, LOOKUP_STEPS, check_room, string_in
+from quorate.kv.commands.strings.hyperloglog_estimate import estimate, register_and_rank, union
+from quorate.kv.commands.strings.hyperloglog_format import (
+    DENSE_BYTES,
+    EMPTY,
+    cached_estimate,
+    check_header,
+    count_long_codes,
+    decode,
+    dense_rank,
+    encode,
+    is_dense,
+    raise_rank,
+)
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
+from quorate.kv.data.values import String
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.protocol.replies import OK, Reply
+from quorate.slices import in_parts
+
+HYPERLOGLOGS = Family("hyperloglog", "HyperLogLogs")
+_command = partial(HYPERLOGLOGS.command, level=COLLECTIONS_LEVEL, is_raw=True)
+
+_ELEMENT_STEPS: Final = 12
+_HASHED_BYTES_PER_STEP: Final = 4
+_SEARCH_STEPS: Final = 150
+"""To find a register in a sparse string."""
+_DECODE_STEPS: Final = 800
+_ENCODE_SPARSE_STEPS: Final = 6_000
+_ESTIMATE_STEPS: Final = 2_500
+_LONG_CODE_STEPS: Final = 2
+_SHORT_CODES_PER_STEP: Final = 16
+_ELEMENTS_PER_PART: Final = 32
+
+
+def _hyperloglog_in(call: Call, key: bytes) -> String | None:
+    string = string_in(call, key)
+    if string is not None:
+        check_header(string)
+    return string
+
+
+def _store(call: Call, key: bytes, string: bytes) -> None:
+    if len(string) > call.keyspace.max_value_bytes:
+        raise call.keyspace.too_long()
+    check_room(call, key, len(string))
+    database = call.database
+    database.set(key, string, None if database.get(key) is None else database.deadline(key))
+
+
+def _union_of(call: Call, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
+    """Returns the registers of the union, and whether all strings are sparse."""
+    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    are_sparse = True
+
+    def decoded() -> Iterator[bytes]:  # one at a time: each is far longer than its string may be
+        nonlocal are_sparse
+        for part in in_parts(keys, KEYS_PER_PART):
+            for key in part:
+                string = _hyperloglog_in(call, key)
+                if string is not None:
+                    call.spend(_DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string)))
+                    are_sparse = are_sparse and not is_dense(string)
+                    yield decode(string)
+
+    registers = union(decoded())
+    return registers, are_sparse
+
+
+def _walk_steps(string: bytes | bytearray) -> int:
+    """Returns the cost of a walk over a sparse string."""
+    return len(string) // _SHORT_CODES_PER_STEP + _LONG_CODE_STEPS * count_long_codes(string)
+
+
+def _add_to_dense(call: Call, key: bytes, old: String, elements: tuple[bytes, ...]) -> bool:
+    higher: dict[int, int] = {}
+    for part in in_parts(elements, _ELEMENTS_PER_PART):
+        for register, rank in map(register_and_rank, part):
+            if rank > (higher.get(register) or dense_rank(old, register)):
+                higher[register] = rank
+    if higher:
+        string = call.database.growing(key, DENSE_BYTES, [(0, DENSE_BYTES)])
+        for changes in in_parts([*higher.items()]):
+            for register, rank in changes:
+                raise_rank(string, register, rank)
+    return bool(higher)
+
+
+def _add_to_sparse(call: Call, key: bytes, old: String | None, elements: tuple[bytes, ...]) -> bool:
+    # On a copy: a later element may find the string damaged.
+    string, has_changed = bytearray(old or EMPTY), old is None
+    steps = _SEARCH_STEPS + _walk_steps(string)
+    seen: set[tuple[int, int]] = set()
+    for part in in_parts(elements, _ELEMENTS_PER_PART):
+        for register_with_rank in map(register_and_rank, part):
+            if not is_dense(string):
+                if register_with_rank in seen:
+                    continue
+                seen.add(register_with_rank)
+                call.spend(steps)
+            has_changed |= raise_rank(string, *register_with_rank)
+    if has_changed:
+        _store(call, key, bytes(string))
+    return has_changed
+
+
+@_command(
+    "PFADD key [element ...]",
+    "write denyoom fast",
+    "Adds elements to a HyperLogLog. Answers 1 if it has changed, else 0.",
+)
+def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
+    old = _hyperloglog_in(call, key)
+    call.spend(_ELEMENT_STEPS * len(elements) + sum(map(len, elements)) // _HASHED_BYTES_PER_STEP)
+    if old is not None and is_dense(old):
+        return int(_add_to_dense(call, key, old, elements))
+    return int(_add_to_sparse(call, key, old, elements))
+
+
+@_command(
+    "PFCOUNT key [key ...]",
+    "readonly",
+    "About how many distinct elements were added to any of the keys; the standard error is 0.81 %.",
+    is_slow=True,
+)
+def pfcount(call: Call, *keys: bytes) -> Reply:
+    if len(keys) == 1:
+        string = _hyperloglog_in(call, keys[0])
+        known = 0 if string is None else cached_estimate(string)
+        if known is not None:
+            return known
+    call.spend(_ESTIMATE_STEPS)
+    return estimate(_union_of(call, keys)[0])
+
+
+@_command(
+    "PFMERGE destkey [source ...]",
+    "write denyoom",
+    "Adds the elements of other HyperLogLogs to the first one.",
+    keys="rw r",
+)
+def pfmerge(call: Call, *keys: bytes) -> Reply:
+    registers, are_sparse = _union_of(call, keys)
+    call.spend(_ENCODE_SPARSE_STEPS if are_sparse else _DECODE_STEPS)
+    old = string_in(call, keys[0]) or EMPTY
+    _store(call, keys[0], encode(registers, old, may_be_sparse=are_sparse))
+    return OK

@@ -1,0 +1,139 @@
+"""`LCS`: the longest sequence of bytes that two strings have in common, in order, with gaps.
+
+`length(i, j)` is the length for the first `i` bytes of one string and the first `j` of the other. A
+row of these lengths, for one `i`, is kept as an integer: bit `j` is 0 where the length grows from
+`j` to `j + 1`. So a row takes a few operations on long integers (Hyyro, 2004), instead of one step
+for each byte of the other string.
+"""
+
+from collections.abc import Iterator
+
+from quorate.kv.commands.strings.basic import STRINGS
+from quorate.kv.data.values import String
+from quorate.kv.errors import CommandError
+from quorate.kv.string_parts import frozen
+from quorate.kv.table.context import Call
+from quorate.protocol.replies import Reply
+from quorate.slices import pause_point
+
+_MAX_CELLS = 128 * 1024 * 1024
+"""The product of both lengths is no greater, as in Redis. The rows take a bit for each."""
+_LEVEL_3_MAX_LENGTH = 16 * 1024
+_LEVEL_3_MAX_CELLS = 16 * 1024 * 1024
+
+_BYTE_STEPS = 8
+_CELLS_PER_STEP = 128
+_LETTER_STEPS = 20
+_TRANSLATED_PER_STEP = 16
+_PART_BYTES = 256 * 1024
+_CELLS_PER_PAUSE = 1024 * 1024
+_MOVES_PER_PAUSE = 1_024
+
+Match = tuple[int, int, int]
+"""Where common bytes that stand together begin in each string, and how many they are."""
+
+
+def _places(letter: int, string: bytes) -> int:
+    """Returns an integer in which bit `j` tells whether byte `j` of the string is this one."""
+    digits = b"0" * letter + b"1" + b"0" * (255 - letter)
+    packed = bytearray()
+    for start in range(0, len(string), _PART_BYTES):
+        pause_point()
+        part = string[start : start + _PART_BYTES]
+        packed += int(part[::-1].translate(digits), 2).to_bytes(-(-len(part) // 8), "little")
+    return int.from_bytes(packed, "little")
+
+
+def _rows(one: bytes, other: bytes) -> tuple[bytearray, int]:
+    """Returns the rows from `i = 1` on, each in whole bytes, and the length of the result."""
+    shorter = min(one, other, key=len)
+    places = {byte: _places(byte, other) for byte in {*shorter} if byte in one and byte in other}
+    row = all_bits = (1 << len(other)) - 1
+    row_bytes = -(-len(other) // 8)
+    rows, per_pause = bytearray(), 1 + _CELLS_PER_PAUSE // (len(other) + _MOVES_PER_PAUSE)
+    for start in range(0, len(one), per_pause):
+        pause_point()
+        for byte in one[start : start + per_pause]:
+            common = row & places.get(byte, 0)
+            row = (row + common | row - common) & all_bits
+            rows += row.to_bytes(row_bytes, "little")
+    return rows, len(other) - row.bit_count()
+
+
+def _pay(call: Call, one: int, other: int) -> None:
+    """Counts the work for strings of these lengths, or refuses them."""
+    if not call.counts_all_work:
+        if max(one, other) > _LEVEL_3_MAX_LENGTH or one * other > _LEVEL_3_MAX_CELLS:
+            raise CommandError(
+                f"LCS takes strings of up to {_LEVEL_3_MAX_LENGTH} bytes, and the product of both "
+                f"lengths must not exceed {_LEVEL_3_MAX_CELLS}"
+            )
+    elif one * other > _MAX_CELLS:
+        raise CommandError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
+    letter_steps = min(256, one, other) * (_LETTER_STEPS + other // _TRANSLATED_PER_STEP)
+    call.spend_from_level_7(
+        _BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps
+    )
+
+
+def lcs_work(one: int, other: int) -> int:
+    """Returns the cost before level 7, in bytes that other commands look at."""
+    return 256 * (one + other) + one * other // 8
+
+
+def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
+    """Yields the common bytes, the last ones first; of several ways the one that Redis takes."""
+    i, j = len(one), len(other)
+    row_bytes = -(-j // 8)
+    count = 0
+    while i > 0 and j > 0:
+        if (i + j) % _MOVES_PER_PAUSE < 2:
+            pause_point()
+        if one[i - 1] == other[j - 1]:
+            i, j, count = i - 1, j - 1, count + 1
+            continue
+        if count:
+            yield i, j, count
+            count = 0
+        if rows[(i - 1) * row_bytes + (j - 1) // 8] >> (j - 1) % 8 & 1:
+            j -= 1  # the length stays without this byte of the other string
+        else:
+            i -= 1
+    if count:
+        yield i, j, count
+
+
+@STRINGS.command(
+    "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]",
+    "readonly",
+    "The longest sequence of bytes that two strings have in common; with LEN its length, with IDX "
+    "where it is in both.",
+    level=3,
+    is_slow=True,
+)
+def lcs(call: Call, key1: bytes, key2: bytes) -> Reply:
+    values = [call.database.get(key) or b"" for key in (key1, key2)]
+    strings = [value for value in values if isinstance(value, String)]
+    if len(strings) < len(values):
+        raise CommandError("The specified keys must contain string values")
+    options = call.options
+    if "LEN" in options and "IDX" in options:
+        raise CommandError("If you want both the length and indexes, please just use IDX.")
+    if not all(strings):
+        strings = [b"", b""]
+    _pay(call, *map(len, strings))
+    one, other = map(frozen, strings)
+    rows, length = _rows(one, other)
+    if "LEN" in options:
+        return length
+    matches = [*_matches(one, other, rows)]
+    if "IDX" not in options:
+        return b"".join([one[i : i + count] for i, _, count in reversed(matches)])
+    shortest = options.get("MINMATCHLEN", 0)
+    assert isinstance(shortest, int)
+    found: list[Reply] = [
+        [[i, i + count - 1], [j, j + count - 1], *([count] if "WITHMATCHLEN" in options else [])]
+        for i, j, count in matches
+        if count >= shortest
+    ]
+    return {"matches": found, "len": length}

@@ -1,0 +1,1 @@
+"""Databases, keys and values in memory, with snapshots and undo. They know no command."""

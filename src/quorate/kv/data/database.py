@@ -1,0 +1,706 @@
+"""The keys of one database, with their values and their times to live.
+
+A key whose deadline has passed is gone for every command at once. Its memory is freed later, some
+keys with each entry of the log (`free_expired`). That is part of the replicated state: every server
+frees the same keys with the same entry, so all of them have the same keys in the same order.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice
+from typing import Final
+from weakref import ReferenceType, ref
+from zlib import crc32
+
+from sortedcontainers import SortedList
+
+from quorate.kv.data.changes import Changes
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.hashed_dict import END, HashedDict
+from quorate.kv.data.journal import RECORD_BYTES, RECORDS_PER_PAUSE, Journal
+from quorate.kv.data.ledger import Ledger
+from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
+from quorate.kv.data.values import (
+    Expiring,
+    Growing,
+    Kept,
+    Leftovers,
+    Packed,
+    Stored,
+    String,
+    Value,
+    with_deadline,
+)
+from quorate.kv.string_parts import copy_string
+from quorate.slices import pause_point
+
+NEVER = 2**63
+"""Later than any deadline."""
+_TIME_BYTES = 8
+_CHANGE_SHIFT: Final = (
+    20  # 12 bits of 32: few keys that change share a place with one that is watched
+)
+_SHORT_BYTES: Final = 256
+"""The journal keeps a string up to this length whole, as it does a packed collection."""
+_DRAWS = 5
+_SAMPLES = 16
+_SEARCHED = 3_000
+"""A random key is drawn this often, and then searched among this many neighbours."""
+
+LAST_EXPIRED = 10_000
+"""Of more keys that expire together, this many are freed at leisure; see `values.Leftovers`."""
+
+MAX_FREED_AT_ONCE: Final = 1_000
+"""A removed collection with more members is freed in steps."""
+
+MAX_SCANNED_BYTES = 1024 * 1024
+"""A scan ends with the key that reaches this, for others wait meanwhile."""
+
+
+def _due(time_ms: int) -> bytes:
+    """Returns the beginning of the deadlines at this time. They sort by time, then by key."""
+    return time_ms.to_bytes(_TIME_BYTES)
+
+
+def _first(deadlines: "SortedList[bytes]") -> int:
+    return int.from_bytes(deadlines[0][:_TIME_BYTES]) if deadlines else NEVER
+
+
+def shifted(time_ms: int, shift_ms: int) -> int:
+    """Returns a time as a date for clients, which take no integer of more than 64 bits."""
+    return min(time_ms + shift_ms, NEVER - 1)
+
+
+class Clock:
+    """The time by which keys expire, in milliseconds.
+
+    All deadlines are kept in this time, which never goes back. A date from a client or for a client
+    differs from it by `shift_ms`, once an operator has corrected the cluster's date.
+
+    Attributes:
+        index: of the entry being applied; 0 at level 1.
+        now_ms: that of the entry being applied.
+        next_ms: no key expires before it; `NEVER` if none does.
+        shift_ms: the date that clients see, minus this time.
+        shifted_index: of the entry that has set `shift_ms`; 0 if none has.
+    """
+
+    __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
+
+    def __init__(self) -> None:
+        self.index = 0
+        self.now_ms = 0
+        self.next_ms = NEVER
+        self.shift_ms = 0
+        self.shifted_index = 0
+
+    def time_of(self, date_ms: int) -> int:
+        """Returns the time of a client's date; at least 1, because 0 stands for no deadline."""
+        return max(1, date_ms - self.shift_ms)
+
+    def date_of(self, time_ms: int) -> int:
+        """Returns a time as a date for clients."""
+        return shifted(time_ms, self.shift_ms)
+
+
+class Database:
+    """Values by key.
+
+    Args:
+        clock: of all databases of a server.
+        ledger: of all databases of a server.
+        journal: of all databases of a server.
+
+    Attributes:
+        changes: when its keys changed last.
+        size: the computed memory of all keys in bytes (`packing`), with those not freed yet.
+    """
+
+    __slots__ = (
+        "_are_many_expired",
+        "_clock",
+        "_deadlines",
+        "_field_deadlines",
+        "_journal",
+        "_ledger",
+        "_mean_ttl_ms",
+        "_originals",
+        "_recorded",
+        "_recorded_changes",
+        "_recorded_places",
+        "_values",
+        "_walk",
+        "_walks",
+        "changes",
+        "size",
+    )
+
+    def __init__(self, clock: Clock, ledger: Ledger, journal: Journal) -> None:
+        self._journal = journal
+        self._recorded: dict[bytes, Stored | None] = {}  # what each changed key held
+        # The recorded keys that hold an original (see `journal`) that is neither short nor packed.
+        self._originals: set[bytes] = set()
+        self._recorded_changes: Changes | None = None
+        self._recorded_places: dict[int, int | None] = {}
+        self.changes = Changes()
+        self.size = 0
+        self._clock = clock
+        self._ledger = ledger
+        self._walk: ReferenceType[DatabaseWalk] | None = None
+        self._walks = 0
+        # Time and key as one string, which takes less memory than a tuple and never occupies the
+        # garbage collector.
+        self._deadlines: SortedList[bytes] = SortedList()
+        self._field_deadlines: SortedList[bytes] = SortedList()  # the first one of each hash
+        self._values: HashedDict[Stored] = HashedDict()
+        self._are_many_expired = False
+        self._mean_ttl_ms = 0
+
+    def __len__(self) -> int:
+        return len(self._values) - self._expired
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is like a new one, without keys to be freed."""
+        return self._values.is_unused
+
+    @property
+    def _expired(self) -> int:
+        """How many keys are gone and not freed."""
+        return self._deadlines.bisect_left(_due(self._clock.now_ms + 1)) if self._deadlines else 0
+
+    def get(self, key: bytes) -> Value | None:
+        """Returns the value of a key, or None if it does not exist."""
+        stored = self._values.get(key)
+        if stored is None or type(stored) is bytes:  # by far the most frequent
+            return stored
+        if not self._exists(stored):
+            return None
+        return unpack(stored.value if type(stored) is Expiring else stored)
+
+    def size_of(self, key: bytes) -> int | None:
+        """Returns the computed memory of a key in bytes, or None if it does not exist."""
+        stored = self._values.get(key)
+        return size_of(key, stored) if stored is not None and self._exists(stored) else None
+
+    def deadline(self, key: bytes) -> int | None:
+        """Returns when a key expires, in milliseconds; None if it does not."""
+        stored = self._values.get(key)
+        return stored.deadline_ms if type(stored) is Expiring else None
+
+    def set(self, key: bytes, value: Value, deadline_ms: int | None = None) -> None:
+        """Sets the value of a key, and when it expires. Without a deadline it does not."""
+        if self._journal.is_open:
+            value = self._record_replacement(key, value)
+        key_hash = crc32(key)
+        self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
+        if type(value) is not bytes:
+            self._replace(key, self._values.get(key), value, deadline_ms)
+            return
+        if deadline_ms is not None:
+            old = self._values.set_by_hash(key_hash, key, Expiring(value, deadline_ms))
+            self._move_deadline(key, old, deadline_ms)
+            self._grow(KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value))
+            if old is not None:
+                self._uncount(key, old)
+            return
+        old = self._values.set_by_hash(key_hash, key, value)
+        if type(old) is bytes:  # by far the most frequent
+            self._grow(len(value) - len(old))
+            return
+        self._grow(KEY_BYTES + len(key) + len(value))
+        if old is not None:
+            self._forget(key, old)
+
+    def _grow(self, size: int) -> None:
+        self.size += size
+        self._ledger.size += size
+
+    def update(self, key: bytes, value: Collection) -> None:
+        """Stores a collection after `prepare_change` and the change, or a new one.
+
+        The key keeps its time to live. An empty collection removes it.
+        """
+        if self._journal.is_open:
+            self._record_replacement(key, value)
+        if not len(value):
+            self.delete(key)
+            return
+        self._note_change(key)
+        old = self._values.get(key)
+        if type(old) is Expiring and (old.value is value or self._exists(old)):
+            self._replace(key, old, value, old.deadline_ms)
+        else:
+            self._replace(key, old, value, None)
+
+    def _replace(
+        self, key: bytes, old: Stored | None, value: Kept, deadline_ms: int | None
+    ) -> None:
+        self._move_deadline(key, old, deadline_ms)
+        if old is not None:
+            self._uncount(key, old, value)
+        if self._walk is not None and isinstance(value, Collection) and not value.counted_bytes:
+            self._let_go(value)  # it is new
+        kept: Kept = pack(value) if isinstance(value, Collection) else value
+        stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
+        self._values.set(key, stored)
+        self._grow(size_of(key, stored))
+        if isinstance(value, Hash) and value.deadlines is not None:
+            value.counted_deadline_ms = value.next_deadline_ms
+            self._field_deadlines.add(_due(value.counted_deadline_ms) + key)
+            self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
+
+    def _move_deadline(self, key: bytes, old: Stored | None, deadline_ms: int | None) -> None:
+        old_deadline_ms = old.deadline_ms if type(old) is Expiring else None
+        if deadline_ms != old_deadline_ms:
+            if old_deadline_ms is not None:
+                self._deadlines.remove(_due(old_deadline_ms) + key)
+            if deadline_ms is not None:
+                self._deadlines.add(_due(deadline_ms) + key)
+        if deadline_ms is not None:
+            self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
+
+    def delete(self, key: bytes) -> bool:
+        """Removes a key. Returns whether it existed."""
+        if self._journal.is_open:
+            if key in self._values:
+                self._record(key)
+                self._release(key)
+            else:
+                self._record_place(key)
+        self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
+        old = self._values.pop(key)
+        if old is None:
+            return False
+        existed = self._exists(old)
+        self._forget(key, old)
+        return existed
+
+    def _forget(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
+        """Removes what is known of a value that was removed."""
+        if type(old) is Expiring:
+            self._deadlines.remove(_due(old.deadline_ms) + key)
+        self._uncount(key, old, used_again)
+
+    def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
+        """Does all that `_forget` does but for the deadline of the key."""
+        self._grow(-size_of(key, old))
+        value = old.value if type(old) is Expiring else old
+        if not isinstance(value, Collection):
+            return
+        if value.counted_deadline_ms:
+            self._field_deadlines.remove(_due(value.counted_deadline_ms) + key)
+            value.counted_deadline_ms = 0
+        if value is not used_again:
+            if isinstance(value, Hash) and value.is_hashed:
+                self._note_change(key)  # also when it expires: that is part of level 2
+            self._free_later(key, value)
+
+    def _free_later(self, key: bytes, value: Collection) -> None:
+        if len(value) > MAX_FREED_AT_ONCE:
+            self._keep_for_walk(key, value)
+            if self._journal.has_left(value):
+                self._journal.removed.append(value)
+            else:
+                self._ledger.free_later(value, value.counted_bytes)
+
+    @property
+    def _is_walked(self) -> bool:
+        return self._walk is not None and self._walk() is not None
+
+    def prepare_change(self, key: bytes, value: Value) -> None:
+        """To be called before a value changes in place, so that a snapshot has the old one."""
+        self._note_change(key)
+        self._keep_for_walk(key, value)
+        if self._originals and key in self._originals and isinstance(value, Collection):
+            self._journal.add_collection(value)
+
+    def _keep_for_walk(self, key: bytes, value: Value) -> None:
+        if self._walk is not None and (walk := self._walk()) is not None:
+            walk.keep(key, value)
+
+    def counts(self) -> tuple[int, int, int]:
+        """Returns the numbers of keys and of those that expire, and their mean time to live.
+
+        The mean, in milliseconds, is that of a few keys.
+        """
+        first, now_ms = self._expired, self._clock.now_ms
+        expiring = len(self._deadlines) - first
+        if not expiring:
+            return len(self), 0, 0
+        samples = self._deadlines[first :: -(-expiring // _SAMPLES)]
+        times_ms = [int.from_bytes(deadline[:_TIME_BYTES]) - now_ms for deadline in samples]
+        self._mean_ttl_ms = sum(times_ms) // len(times_ms)
+        return len(self), expiring, self._mean_ttl_ms
+
+    def quick_counts(self) -> tuple[int, int, int]:
+        """Returns what `counts` does, but with the mean of its last call."""
+        expired = self._expired
+        expiring = len(self._deadlines) - expired
+        return len(self._values) - expired, expiring, self._mean_ttl_ms if expiring else 0
+
+    def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
+        """Returns the string in a key, filled up with zeros to this length. It may pause.
+
+        The parts, each from one position to before another, may be overwritten in place.
+        """
+        growing = self._growing(key, parts)
+        if length > len(growing):
+            self._grow(length - len(growing))
+            growing.pad(length)
+        return growing
+
+    def _growing(self, key: bytes, parts: list[tuple[int, int]]) -> Growing:
+        value = self.get(key)
+        if value is None:
+            value = Growing(self._walks)
+            self.set(key, value)
+        elif not isinstance(value, Growing) or (value.walks != self._walks and self._is_walked):
+            assert isinstance(value, String)
+            # No change of the content. So it is not recorded, and the journal keeps no second copy.
+            value = Growing.copy_of(value, self._walks)
+            deadline_ms = self.deadline(key)
+            self._values.set(key, value if deadline_ms is None else Expiring(value, deadline_ms))
+        self._note_change(key)
+        if self._originals and key in self._originals:
+            self._journal.add_bytes(value, parts)
+        return value
+
+    def append(self, key: bytes, value: bytes) -> int:
+        """Appends to the string in a key, which begins empty. Returns the new length."""
+        growing = self._growing(key, [])
+        growing += value
+        self._grow(len(value))
+        return len(growing)
+
+    def rename(self, key: bytes, new: bytes) -> None:
+        """Gives an existing value another key, with its time to live."""
+        value, deadline_ms, is_original = self._take_out(key)
+        self._put_in(new, value, deadline_ms, is_original=is_original)
+
+    def move(self, key: bytes, to: "Database") -> None:
+        """Moves an existing key to another database, which does not have it."""
+        value, deadline_ms, is_original = self._take_out(key)
+        # Whether a string is copied differs between servers, so it always counts.
+        if is_original and isinstance(value, String):
+            self._journal.kept_bytes += len(value)
+            is_original = False
+        if isinstance(value, Growing):  # the databases count their walks by themselves
+            value = copy_string(value)
+        to._let_go(value)  # noqa: SLF001 - of this class
+        to._put_in(key, value, deadline_ms, is_original=is_original)  # noqa: SLF001
+
+    def _take_out(self, key: bytes) -> tuple[Value, int | None, bool]:
+        """Removes an existing key. Returns its value, its deadline, and if it is an original."""
+        value, deadline_ms = self.get(key), self.deadline(key)
+        assert value is not None
+        self.prepare_change(key, value)
+        self._let_go(value)
+        old = self._values.pop(key)
+        assert old is not None
+        self._forget(key, old, value)
+        is_original = key in self._originals
+        self._originals.discard(key)
+        return value, deadline_ms, is_original
+
+    def _put_in(
+        self, key: bytes, value: Value, deadline_ms: int | None, *, is_original: bool
+    ) -> None:
+        if self._journal.is_open:
+            self._record(key)
+            self._release(key)
+        self.set(key, value, deadline_ms)
+        if is_original:
+            self._originals.add(key)
+
+    def _let_go(self, value: Value) -> None:
+        if self._walk is not None and (walk := self._walk()) is not None:
+            walk.let_go(value)
+
+    def _note_change(self, key: bytes) -> None:
+        if self._journal.is_open:
+            self._record(key)
+        self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
+
+    def note_change_of_all(self) -> None:
+        """Notes that the database has another content than before."""
+        self.changes = Changes(self._clock.index)
+
+    def has_changed(self, key: bytes, *, since: int) -> bool:
+        """Whether a key, or one that shares its place in `changes`, has changed after an entry.
+
+        That a key has expired is no change. That a field has is one, until it is freed. A
+        correction of the date changes the keys that have deadlines.
+        """
+        if since < self._clock.shifted_index and self._has_deadlines(key):
+            return True
+        value = self.get(key) if self._field_deadlines else None
+        if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
+            return True
+        changes = self.changes
+        return max(changes.of_all, changes.of_some.get(crc32(key) >> _CHANGE_SHIFT, 0)) > since
+
+    def _has_deadlines(self, key: bytes) -> bool:
+        stored = self._values.get(key)
+        if stored is None or not self._exists(stored):
+            return False
+        return type(stored) is Expiring or (
+            isinstance(stored, Hash) and stored.deadlines is not None
+        )
+
+    def _exists(self, stored: Stored) -> bool:
+        now_ms = self._clock.now_ms
+        if type(stored) is Expiring:
+            return stored.deadline_ms > now_ms and self._exists(stored.value)
+        if isinstance(stored, Hash) and 0 < stored.counted_deadline_ms <= now_ms:
+            return stored.expired_at(now_ms) < len(stored)
+        return True
+
+    # ------------------------------------------------------------------ for the journal
+
+    def _record(self, key: bytes) -> None:
+        """Records what a key holds, before its first change."""
+        if key in self._recorded:
+            return
+        self._record_place(key)
+        stored = self._values.get(key)
+        size = RECORD_BYTES + len(key)
+        if stored is not None:
+            value = stored.value if type(stored) is Expiring else stored
+            if type(value) is Packed:
+                size += len(value.data)
+            elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
+                self._originals.add(key)
+            else:
+                size += len(value)
+                if isinstance(value, Growing):
+                    copy = bytes(value)
+                    stored = (
+                        Expiring(copy, stored.deadline_ms) if type(stored) is Expiring else copy
+                    )
+        self._recorded[key] = stored
+        self._journal.kept_bytes += size
+
+    def _record_place(self, key: bytes) -> None:
+        """Records when the place of a key in `changes` has changed last."""
+        if self._recorded_changes is None:
+            self._recorded_changes = self.changes
+            self._journal.databases.append(self)
+        place = crc32(key) >> _CHANGE_SHIFT
+        # Undo drops the `Changes` of a later swap as a whole.
+        if self._recorded_changes is self.changes and place not in self._recorded_places:
+            self._recorded_places[place] = self.changes.of_some.get(place)
+
+    def _original(self, key: bytes) -> Value | None:
+        """Returns the value of a key if it is an original, expired or not."""
+        stored = self._values.get(key) if key in self._originals else None
+        return None if stored is None else unpack(with_deadline(stored)[0])
+
+    def _release(self, key: bytes) -> None:
+        """Notes that the value of a recorded key is about to leave it."""
+        value = self._original(key)
+        if value is None:
+            return
+        self._originals.remove(key)
+        if isinstance(value, Collection):
+            self._journal.add_left(value)
+        else:
+            self._journal.kept_bytes += len(value)
+
+    def _record_replacement(self, key: bytes, value: Value) -> Value:
+        """Records that a key gets a value. Returns that value, or the original if it is equal."""
+        self._record(key)
+        if isinstance(value, Collection):
+            self._journal.count_members(value)
+        original = self._original(key)
+        if original is None:
+            return value
+        if isinstance(value, Collection):
+            if value is original and not value.is_small:
+                return value
+        # Which strings are one object differs between servers; which are equal does not.
+        elif value is original or (isinstance(original, String) and value == original):
+            return original
+        self._release(key)
+        return value
+
+    def remove_recorded(self) -> None:
+        """Removes the keys that have changed, and leaves the originals intact."""
+        for number, key in enumerate(self._recorded):
+            if number % RECORDS_PER_PAUSE == 0:
+                pause_point()
+            stored = self._values.pop(key)
+            if stored is None:
+                continue
+            value = with_deadline(stored)[0]
+            self._forget(key, stored, value)
+            if (
+                isinstance(value, Collection)
+                and len(value) > MAX_FREED_AT_ONCE
+                and not (key in self._originals or self._journal.has_left(value))
+            ):
+                self._ledger.free_later(value, value.counted_bytes)
+
+    def restore_recorded(self) -> None:
+        """Gives the removed keys what they held."""
+        for number, (key, stored) in enumerate(self._recorded.items()):
+            if number % RECORDS_PER_PAUSE == 0:
+                pause_point()
+            if type(stored) is Expiring:
+                self._replace(key, None, stored.value, stored.deadline_ms)
+            elif stored is not None:
+                self._replace(key, None, stored, None)
+        assert self._recorded_changes is not None
+        indices = self._recorded_changes.of_some
+        for place, index in self._recorded_places.items():
+            if index is None:
+                del indices[place]
+            else:
+                indices[place] = index
+
+    def end_recording(self) -> None:
+        recorded = self._recorded
+        while len(recorded) > RECORDS_PER_PAUSE:
+            for _ in range(RECORDS_PER_PAUSE):
+                self._originals.discard(recorded.popitem()[0])
+            pause_point()
+        recorded.clear()
+        self._originals.clear()
+        self._recorded_places.clear()
+        self._recorded_changes = None
+
+    # ------------------------------------------------------------------ all keys
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
+        """Returns about `count` keys, and the cursor with which to go on; 0 at the end.
+
+        A scan from 0 to 0 returns every key that existed all the time.
+        """
+        found: list[bytes] = []
+        last, size = cursor, 0
+        for position, (key_hash, key, stored) in enumerate(self._values.items(cursor)):
+            if (position >= count or size >= MAX_SCANNED_BYTES) and key_hash != last:
+                return key_hash, found
+            last = key_hash
+            size += len(key)
+            if self._exists(stored):
+                found.append(key)
+        return 0, found
+
+    def buckets(self) -> Iterator[Iterable[bytes]]:
+        """Yields all keys in groups that differ between servers, with those not freed yet."""
+        return self._values.buckets()
+
+    @property
+    def stored(self) -> tuple[int, int]:
+        """The number and the total length of the keys in `buckets`."""
+        return len(self._values), self._values.key_bytes
+
+    def existing(self, keys: list[bytes]) -> list[bytes]:
+        """Returns those keys of `buckets` that have not expired."""
+        if self._expired or self._field_deadlines:
+            return [key for key in keys if self.size_of(key) is not None]
+        return keys
+
+    def random_key(self, below: Callable[[int], int]) -> bytes | None:
+        """Returns a random key; None if there is none.
+
+        Args:
+            below: returns a random number that is less than its argument.
+        """
+        if not len(self):
+            return None
+        for _ in range(_DRAWS):
+            key = self._values.choose(below)
+            if self.get(key) is not None:
+                return key
+        # Most keys have expired and are not freed yet.
+        start = below(END)
+        neighbours = chain(self._values.items(start), self._values.items(0, start))
+        for _, key, stored in islice(neighbours, _SEARCHED):
+            if self._exists(stored):
+                return key
+        return key  # an expired one, as from a replica of Redis
+
+    # ------------------------------------------------------------------ expiry
+
+    @property
+    def next_deadline_ms(self) -> int:
+        """When the next key or field expires; `NEVER` if none does."""
+        return min(_first(self._deadlines), _first(self._field_deadlines))
+
+    def free_expired_fields(self, count: int) -> int:
+        """Frees up to `count` fields that have expired. Returns how many it freed."""
+        freed, now_ms = 0, self._clock.now_ms
+        while freed < count and _first(self._field_deadlines) <= now_ms:
+            key = self._field_deadlines[0][_TIME_BYTES:]
+            stored = self._values.get(key)
+            fields = stored.value if type(stored) is Expiring else stored
+            assert isinstance(fields, Hash)
+            if fields.expired_at(now_ms) == len(fields):
+                self.delete(key)
+                freed += 1
+            else:
+                self.prepare_change(key, fields)
+                freed += fields.free_expired(now_ms, count - freed)
+                self.update(key, fields)
+        return freed
+
+    def free_expired(self, count: int) -> int:
+        """Frees up to `count` keys that have expired. Returns how many it freed."""
+        expired = self._expired
+        due = min(count, expired)
+        self._are_many_expired = expired > LAST_EXPIRED or (self._are_many_expired and due == count)
+        if due:
+            leftovers, size = Leftovers(), self.size
+            deadlines = self._deadlines[:due]
+            del self._deadlines[:due]
+            for deadline in deadlines:
+                key = deadline[_TIME_BYTES:]
+                if (old := self._values.pop(key)) is not None:
+                    self._uncount(key, old)
+                    leftovers.append((deadline, key, old))
+            if self._are_many_expired and expired <= LAST_EXPIRED:
+                self._ledger.free_later(leftovers, size - self.size)
+        return due
+
+    def free(self, count: int) -> bool:
+        """Frees the memory of about `count` keys of a dropped database; returns if there is more.
+
+        Only walks that have begun may go on. `size` falls, and that of the ledger stays.
+        """
+        for deadlines in (self._deadlines, self._field_deadlines):
+            if deadlines:
+                del deadlines[-count:]
+                return True
+        for key, stored in self._values.take(count):
+            self.size -= size_of(key, stored)
+            value = stored.value if type(stored) is Expiring else stored
+            if isinstance(value, Collection):
+                self._free_later(key, value)
+        return not self._values.is_taken
+
+    # ------------------------------------------------------------------ snapshots
+
+    def walk(self) -> DatabaseWalk:
+        """Returns the content as of now, as an iterator, while this object changes."""
+        self._walks += 1
+        walk = DatabaseWalk(self._values.walk())
+        self._walk = ref(walk)
+        return walk
+
+    def restore_part(
+        self, key: bytes, kind: type[Collection], part: object, deadline_ms: int | None
+    ) -> None:
+        """Adds a part of a collection, which is made of this kind if the part is its first."""
+        old = self._values.get(key)
+        value = None if old is None else unpack(with_deadline(old)[0])
+        collection = value if isinstance(value, Collection) else kind()
+        collection.restore(part)
+        if len(collection):
+            self.set(key, collection, deadline_ms)
+
+    def items(self) -> Iterator[tuple[int, bytes, Stored]]:
+        """Yields hash, key and value of all keys in order."""
+        return self._values.items()

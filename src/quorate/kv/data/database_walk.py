@@ -1,0 +1,54 @@
+"""A snapshot's walk over the keys of one database, while commands change them."""
+
+from collections.abc import Iterator
+
+from mypy_extensions import mypyc_attr
+
+from quorate.kv.data.collection import Collection, Parts
+from quorate.kv.data.hashed_dict import Walk
+from quorate.kv.data.values import Packed, Stored, String, Value, with_deadline
+
+Item = tuple[bytes, "String | Packed | Parts", int]
+"""A key, its value, and when it expires; 0 if it does not. A collection is walked over."""
+
+
+@mypyc_attr(native_class=False)  # for weak references
+class DatabaseWalk:
+    """The keys of a database as they were when the walk began, in order; an iterator over lists."""
+
+    def __init__(self, keys: Walk[Stored]) -> None:
+        self._keys = keys
+        self._kept: dict[int, tuple[Collection, Parts]] = {}  # by its id
+        # Ids alone, so that the values can be freed. The walk keeps its own values alive until it
+        # comes to them, so none of these can get such an id.
+        self._let_go: set[int] = set()
+
+    def keep(self, key: bytes, value: Value) -> None:
+        """Keeps a value that is about to change, if the walk has not come to its key yet."""
+        if not isinstance(value, Collection) or value.is_small or self._keys.has_passed(key):
+            return
+        if id(value) not in self._kept and id(value) not in self._let_go:
+            self._kept[id(value)] = value, value.walk()
+
+    def let_go(self, value: Value) -> None:
+        """Notes that a value is new or gets another key, under which it is no part of the walk.
+
+        The walk keeps it as it is under an old key, or has come to that already. Strings and
+        packed values need no note, because they are never kept.
+        """
+        if isinstance(value, Collection) and not value.is_small:
+            self._let_go.add(id(value))
+
+    def __iter__(self) -> Iterator[list[Item]]:
+        return self
+
+    def __next__(self) -> list[Item]:
+        items: list[Item] = []
+        for key, stored in next(self._keys).items():
+            value, deadline_ms = with_deadline(stored)
+            if not isinstance(value, Collection):
+                items.append((key, value, deadline_ms))
+            else:
+                kept = self._kept.pop(id(value), None)
+                items.append((key, value.walk() if kept is None else kept[1], deadline_ms))
+        return items

@@ -1,0 +1,152 @@
+"""A hash: values by field. Fields may expire.
+
+A field is gone for every command from the first entry at or after its deadline. It stays in this
+object until its database frees it, so commands use the methods that take the time.
+"""
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from quorate.kv.data.collection import Parts
+from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.sorted_value import SortedSet, score_of
+
+_Fields = dict[bytes, bytes]
+_HashedFields = tuple[_Fields]
+_DEADLINES_STEPS: Final = 30
+"""Its database sorts the hash anew among those with deadlines."""
+
+
+class Hash(Keyed[bytes]):
+    """Its parts are as at level 2: a map, or an array of a map. Those of the deadlines follow.
+
+    Attributes:
+        deadlines: in milliseconds, by field; None if no field has one. Read-only.
+    """
+
+    type_name: ClassVar[str] = "hash"
+    member_bytes: ClassVar[int] = 145
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.deadlines: SortedSet | None = None
+        self._old_deadlines: SortedSet | None = None
+
+    def pop(self, member: bytes) -> bytes | None:
+        self.set_deadline(member, None)
+        return super().pop(member)
+
+    def deadline(self, field: bytes) -> int | None:
+        """Returns when a field expires, in milliseconds; None if it does not."""
+        deadline_ms = None if self.deadlines is None else self.deadlines.get(field)
+        return None if deadline_ms is None else int(deadline_ms)
+
+    def set_deadline(self, field: bytes, deadline_ms: int | None) -> None:
+        """Sets when an existing field expires, from 1 to 2**53; None for never."""
+        deadlines = self.deadlines
+        if deadline_ms is not None:
+            if deadlines is None:
+                deadlines = self.deadlines = SortedSet()
+            deadlines.set(field, float(deadline_ms))
+        elif deadlines is not None and deadlines.pop(field) is not None and not len(deadlines):
+            self.deadlines = None
+        if deadlines is not None:
+            self.kept_bytes += deadlines.kept_bytes
+            deadlines.kept_bytes = 0
+
+    def value_at(self, field: bytes, now_ms: int, /) -> bytes | None:
+        deadline_ms = self.deadline(field)
+        return self.get(field) if deadline_ms is None or deadline_ms > now_ms else None
+
+    def expired_at(self, now_ms: int, /) -> int:
+        return 0 if self.deadlines is None else self.deadlines.rank_after(float(now_ms))
+
+    # ------------------------------------------------------------------ for its database
+
+    @property
+    def next_deadline_ms(self) -> int:
+        """When its first field expires; 0 if none does."""
+        deadlines = self.deadlines
+        return int(score_of(deadlines.entries(0, 1)[0])) if deadlines is not None else 0
+
+    def free_expired(self, now_ms: int, count: int) -> int:
+        """Removes up to `count` fields that have expired; returns how many."""
+        deadlines = self.deadlines
+        assert deadlines is not None
+        fields = deadlines.between(0, min(count, self.expired_at(now_ms)))
+        for field in fields:
+            self.pop(field)
+        return len(fields)
+
+    @property
+    def size(self) -> int:
+        of_deadlines = 0 if self.deadlines is None else self.deadlines.size
+        return self.size_for(len(self), self.content_bytes) + of_deadlines
+
+    def use_steps(self) -> int:
+        return super().use_steps() + (0 if self.deadlines is None else _DEADLINES_STEPS)
+
+    @property
+    def can_be_packed(self) -> bool:
+        return not self.is_hashed and self.deadlines is None
+
+    def _part(self, members: object, *, is_hashed: bool) -> object:
+        return (members,) if is_hashed else members
+
+    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        self.members = part
+
+    def copy(self) -> "Hash":
+        copy = Hash()
+        self._fill(copy)
+        copy.deadlines = None if self.deadlines is None else self.deadlines.copy()
+        return copy
+
+    def begin_recording(self) -> None:
+        super().begin_recording()
+        self._old_deadlines = self.deadlines
+        if self.deadlines is not None:
+            self.deadlines.begin_recording()
+
+    def undo(self) -> None:
+        super().undo()
+        if self.deadlines is not None and self.deadlines is not self._old_deadlines:
+            self.deadlines.release()
+        self.deadlines = self._old_deadlines
+        if self.deadlines is not None:
+            self.deadlines.undo()
+
+    def end_recording(self) -> None:
+        super().end_recording()
+        if self._old_deadlines is not None:
+            self._old_deadlines.end_recording()
+        self._old_deadlines = None
+
+    def walk(self) -> Parts:
+        fields = super().walk()
+        return fields if self.deadlines is None else chain(fields, self.deadlines.walk())
+
+    def restore(self, part: object) -> None:
+        if not isinstance(part, list):
+            self._restore(msgspec.convert(part, _Fields), is_hashed=False)
+        elif len(part) == 1:
+            self._restore(msgspec.convert(part, _HashedFields)[0], is_hashed=True)
+        else:
+            deadlines = SortedSet() if self.deadlines is None else self.deadlines
+            deadlines.restore(part)
+            self.deadlines = deadlines if len(deadlines) else None
+
+    def digest_head(self) -> tuple[object, ...]:
+        return len(self), not self.is_hashed
+
+    def digest_items(self) -> Iterator[object]:
+        fields = super().digest_items()
+        return fields if self.deadlines is None else chain(fields, self.deadlines.digest_items())
+
+    def free(self, count: int) -> bool:
+        if self.deadlines is not None and self.deadlines.free(count):
+            return True
+        return super().free(count)

@@ -1,0 +1,385 @@
+"""A dict whose order follows from its keys alone, with snapshots that walk while it changes.
+
+Keys stand in *buckets* by the first bits of a fixed hash (extendible hashing). A bucket that grows
+beyond `BUCKET_KEYS` is split in two, and a directory leads from the first bits to the bucket. So:
+
+* The order is the same on every server, whatever was set and removed before, and after a restore.
+  A position in it is a number that stays valid while keys come and go: the cursor of `SCAN`.
+* No step takes long, with any number of keys. Nothing moves a million keys at once, as a dict does
+  when it grows. Two neighbours with few keys become one bucket again.
+* A snapshot walks from bucket to bucket. A bucket that changes before the walk has come to it is
+  copied first.
+
+The hash protects from nothing: keys can be made that all fall into one bucket, which then behaves
+like one dict.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, Generic, Self, TypeVar
+from weakref import ReferenceType, ref
+from zlib import crc32
+
+from mypy_extensions import mypyc_attr
+
+from quorate.kv.data.ranks import Ranks, in_order
+from quorate.kv.parts import PART_STRING_BYTES, length_of_few
+from quorate.slices import pause_point
+
+BUCKET_KEYS = 256
+"""A bucket with more keys is split."""
+MERGED_KEYS = 64
+"""Two halves with no more keys than this become one bucket again."""
+
+END = 2**32
+"""The position behind all keys."""
+
+_HASH_BITS = 32
+_POPS_PER_MERGE = 16
+"""Not every removed key is worth a look at the other half."""
+LAST_TAKEN = 16
+"""This many keys are taken at a time when few are left."""
+_TAKES_TO_THE_END = 64
+_MAX_DEPTH = 20
+"""A bucket that shares this many bits of the hash is not split any more."""
+_LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
+
+ValueT = TypeVar("ValueT")
+
+
+def _hash_after_pause(key: bytes) -> int:
+    pause_point()
+    return crc32(key)
+
+
+class HashedDict(Generic[ValueT]):
+    """Values by key; none of them is None.
+
+    Args:
+        first: up to `BUCKET_KEYS` keys to begin with; it is taken over.
+
+    Attributes:
+        key_bytes: the length of all keys; read-only.
+    """
+
+    __slots__ = (
+        "_deepest",
+        "_depths",
+        "_directory",
+        "_length",
+        "_ranks",
+        "_shift",
+        "_walk",
+        "key_bytes",
+    )
+
+    def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
+        # Plain dicts: the garbage collector does not look at those that hold only bytes.
+        self._directory: list[dict[bytes, ValueT]] = [first or {}]
+        self._depths = bytearray(1)  # by place in the directory, how many bits a bucket shares
+        self._shift = _HASH_BITS  # from a hash to its place
+        self._deepest = 1  # how many buckets have one place
+        self._length = len(self._directory[0])
+        self._walk: ReferenceType[Walk[ValueT]] | None = None
+        self._ranks: Ranks | None = None  # from the first call of `key_at` on
+        self.key_bytes = length_of_few(self._directory[0])
+
+    def copy(self) -> Self:
+        """Returns an equal one that changes by itself."""
+        copy = type(self)()
+        copy._directory = []  # noqa: SLF001 - of this class
+        while (place := len(copy._directory)) < len(self._directory):  # noqa: SLF001
+            pause_point()
+            _, places = self._span(place)
+            copy._directory += [self._directory[place].copy()] * places  # noqa: SLF001
+        copy._depths = self._depths.copy()  # noqa: SLF001
+        copy._shift, copy._deepest = self._shift, self._deepest  # noqa: SLF001
+        copy._length = self._length  # noqa: SLF001
+        copy.key_bytes = self.key_bytes
+        return copy
+
+    def __len__(self) -> int:
+        return self._length
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is like a new one: without keys, and without buckets of earlier ones."""
+        return self._length == 0 and len(self._directory) == 1
+
+    @property
+    def _hash_of(self) -> Callable[[bytes], int]:
+        """The hash for all keys of a bucket, with pause points if they are long."""
+        return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._directory[crc32(key) >> self._shift]
+
+    def get(self, key: bytes) -> ValueT | None:
+        """Returns the value of a key, or None."""
+        return self._directory[crc32(key) >> self._shift].get(key)
+
+    def set(self, key: bytes, value: ValueT) -> ValueT | None:
+        """Sets the value of a key. Returns the old one, or None if there was none."""
+        return self.set_by_hash(crc32(key), key, value)
+
+    def set_by_hash(self, key_hash: int, key: bytes, value: ValueT) -> ValueT | None:
+        """Does the same for a key of which the hash is known."""
+        place = key_hash >> self._shift
+        bucket = self._directory[place]
+        if self._walk is not None:
+            self._copy_for_walk(place)
+        old = bucket.get(key)
+        bucket[key] = value
+        if old is None:
+            self._length += 1
+            self.key_bytes += len(key)
+            if self._ranks is not None:
+                self._ranks.add(self._leaf(place), key_hash, key)
+            if len(bucket) > BUCKET_KEYS and self._depths[place] < _MAX_DEPTH:
+                self._split(place)
+        return old
+
+    def pop(self, key: bytes) -> ValueT | None:
+        """Removes a key. Returns its value, or None if there was none."""
+        key_hash = crc32(key)
+        place = key_hash >> self._shift
+        bucket = self._directory[place]
+        if key not in bucket:
+            return None
+        if self._walk is not None:
+            self._copy_for_walk(place)
+        self._length -= 1
+        self.key_bytes -= len(key)
+        if self._ranks is not None:
+            self._ranks.remove(self._leaf(place), key_hash, key)
+        value = bucket.pop(key)
+        if len(bucket) <= MERGED_KEYS and len(bucket) % _POPS_PER_MERGE == 0:
+            self._merge(place)
+        return value
+
+    def _span(self, place: int) -> tuple[int, int]:
+        """Returns the first place of the bucket that has this one, and how many it has."""
+        places = 1 << (_HASH_BITS - self._shift - self._depths[place])
+        return place & -places, places
+
+    def _leaf(self, place: int) -> int:
+        """Returns the node in `Ranks` of the bucket that has this place."""
+        bits = _HASH_BITS - self._shift
+        return (1 << bits | place) >> (bits - self._depths[place])
+
+    def _put(self, bucket: dict[bytes, ValueT], depth: int, first: int) -> None:
+        """Enters a bucket in the directory, from its first place on."""
+        places = 1 << (_HASH_BITS - self._shift - depth)
+        self._directory[first : first + places] = [bucket] * places
+        self._depths[first : first + places] = bytes([depth]) * places
+        if places == 1:
+            self._deepest += 1
+
+    def _split(self, place: int) -> None:
+        if self._depths[place] == _HASH_BITS - self._shift:
+            self._directory = [each for each in self._directory for _ in (0, 1)]
+            self._depths = bytearray([each for each in bytes(self._depths) for _ in (0, 1)])
+            self._shift -= 1
+            self._deepest = 0
+            place *= 2
+        first, places = self._span(place)
+        depth = self._depths[place] + 1
+        halves: tuple[dict[bytes, ValueT], dict[bytes, ValueT]] = ({}, {})
+        shift, hash_of = _HASH_BITS - depth, self._hash_of
+        for key, value in self._directory[place].items():
+            halves[hash_of(key) >> shift & 1][key] = value
+        if self._ranks is not None:
+            self._ranks.split(self._leaf(place), len(halves[0]), len(halves[1]))
+        self._put(halves[0], depth, first)
+        self._put(halves[1], depth, first + places // 2)
+
+    def _merge(self, place: int) -> None:
+        """Makes a bucket and its other half one, as long as both have few keys."""
+        while (depth := self._depths[place]) > 0:
+            first, places = self._span(place)
+            other = first ^ places
+            bucket, half = self._directory[place], self._directory[other]
+            if self._depths[other] != depth or len(bucket) + len(half) > MERGED_KEYS:
+                return
+            if self._walk is not None:
+                self._copy_for_walk(other)
+            if self._ranks is not None:
+                self._ranks.drop(self._leaf(place))
+                self._ranks.drop(self._leaf(other))
+            if places == 1:
+                self._deepest -= 2
+            place = min(first, other)
+            self._put(bucket | half, depth - 1, place)
+            while self._deepest == 0:
+                place //= 2
+                self._halve_directory()
+
+    def _halve_directory(self) -> None:
+        self._directory = self._directory[::2]
+        self._depths = self._depths[::2]
+        self._shift += 1
+        self._deepest = self._depths.count(_HASH_BITS - self._shift)
+
+    def buckets(self) -> Iterator[dict[bytes, ValueT]]:
+        """Yields the buckets, with pause points between them; nothing may change meanwhile."""
+        place = 0
+        while place < len(self._directory):
+            if place:
+                pause_point()
+            yield self._directory[place]
+            place += self._span(place)[1]
+
+    # ------------------------------------------------------------------ in order
+
+    def items(self, start: int = 0, end: int = END) -> Iterator[tuple[int, bytes, ValueT]]:
+        """Yields hashes, keys and values in order, from one position to before another.
+
+        Nothing may change meanwhile.
+        """
+        hash_of = self._hash_of
+        while start < end:
+            place = start >> self._shift
+            bucket = self._directory[place]
+            hashes = [(hash_of(key), key) for key in bucket]
+            for key_hash, key in sorted([item for item in hashes if start <= item[0] < end]):
+                yield key_hash, key, bucket[key]
+            start = sum(self._span(place)) << self._shift
+            pause_point()
+
+    def ordered_keys(self) -> list[bytes]:
+        """Returns all keys in the order of `items`, and faster."""
+        keys: list[bytes] = []
+        for bucket in self.buckets():
+            keys += in_order(bucket, self._hash_of)
+        return keys
+
+    def key_at(self, rank: int) -> bytes:
+        """Returns `ordered_keys()[rank]`, in logarithmic time."""
+        ranks = self._ranks
+        if ranks is None:
+            leaves: dict[int, int] = {}
+            place = 0
+            for bucket in self.buckets():
+                leaves[self._leaf(place)] = len(bucket)
+                place += self._span(place)[1]
+            ranks = self._ranks = Ranks(leaves)
+        leaf, within = ranks.find(rank)
+        places = len(self._directory)
+        first = (leaf << (places.bit_length() - leaf.bit_length())) - places
+        return ranks.order(leaf, self._directory[first], self._hash_of)[within]
+
+    def choose(self, below: Callable[[int], int]) -> bytes:
+        """Returns a random key, each with the same probability.
+
+        It is slower than `key_at`, but its results for `RANDOMKEY` belong to level 2.
+
+        Args:
+            below: returns a random number that is less than its argument.
+        """
+        assert self._length > 0
+        # In a region of the order there are 16 to 32 keys. One of 100 places of the region is
+        # drawn, until there is a key in it: so a key is not preferred for having few neighbours.
+        region_bits = max(0, (self._length // 16).bit_length() - 1)
+        width = _HASH_BITS - region_bits
+        places = 100 if region_bits else self._length
+        while True:
+            start = below(1 << region_bits) << width
+            region = self.items(start, start + (1 << width))
+            chosen = next(islice(region, below(places), None), None)
+            if chosen is not None:
+                return chosen[1]
+
+    def take(self, count: int) -> list[tuple[bytes, ValueT]]:
+        """Removes up to `count` keys and returns them with their values; none at the end.
+
+        There are fewer towards the end: memory goes back to the system in large pieces, most of
+        which hold something until the last few thousand keys go.
+
+        Afterwards nothing but a walk that has begun may use this object in any other way.
+        """
+        count = min(count, max(self._length // _TAKES_TO_THE_END, LAST_TAKEN))
+        taken: list[tuple[bytes, ValueT]] = []
+        while len(taken) < count and self._directory:
+            first, _ = self._span(len(self._directory) - 1)
+            if self._walk is not None:
+                self._copy_for_walk(first)
+            if self._ranks is not None:
+                self._ranks.drop(self._leaf(first))
+            bucket = self._directory[first]
+            while bucket and len(taken) < count:
+                taken.append(bucket.popitem())
+            if not bucket:
+                del self._directory[first:]
+        self._length -= len(taken)
+        return taken
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether `take` has returned everything."""
+        return not self._directory
+
+    def free(self, count: int) -> bool:
+        """Frees up to `count` keys by `take`. Returns whether there may be more."""
+        self.take(count)
+        return not self.is_taken
+
+    def release(self) -> None:
+        """Frees all keys now, with pause points. Not even a walk may use this object afterwards."""
+        self._ranks = None
+        for bucket in self.buckets():
+            bucket.clear()
+
+    # ------------------------------------------------------------------ snapshots
+
+    def walk(self) -> "Walk[ValueT]":
+        """Returns the whole content as of now, in order, as an iterator over dicts.
+
+        The dict may change meanwhile. Only the newest walk goes on; dropping it ends it.
+        """
+        walk = Walk(self)
+        self._walk = ref(walk)
+        return walk
+
+    def _copy_for_walk(self, place: int) -> None:
+        """Gives a bucket that is about to change to the walk, if that has not come to it yet."""
+        walk = None if self._walk is None else self._walk()
+        if walk is None:
+            self._walk = None
+            return
+        first, _ = self._span(place)
+        walk.keep(first << self._shift, self._depths[place], self._directory[place])
+
+    def bucket_at(self, position: int) -> tuple[int, dict[bytes, ValueT]]:
+        """Returns a copy of the bucket that begins at a position, and how many bits it shares."""
+        place = position >> self._shift
+        return self._depths[place], self._directory[place].copy()
+
+
+@mypyc_attr(native_class=False)  # for weak references
+class Walk(Generic[ValueT]):
+    """A walk over a `HashedDict` as it was when the walk began; an iterator over dicts."""
+
+    def __init__(self, of: HashedDict[ValueT]) -> None:
+        self._of = of
+        self._position = 0
+        self._copies: dict[int, tuple[int, dict[bytes, ValueT]]] = {}
+
+    def keep(self, start: int, depth: int, bucket: dict[bytes, ValueT]) -> None:
+        """Copies a bucket that is about to change, unless it was returned or copied already."""
+        if start >= self._position and start not in self._copies:
+            self._copies[start] = depth, bucket.copy()
+
+    def has_passed(self, key: bytes) -> bool:
+        """Whether a key was returned already, if it existed."""
+        return crc32(key) < self._position
+
+    def __iter__(self) -> Iterator[dict[bytes, ValueT]]:
+        return self
+
+    def __next__(self) -> dict[bytes, ValueT]:
+        if self._position >= END:
+            raise StopIteration
+        copy = self._copies.pop(self._position, None)
+        depth, content = self._of.bucket_at(self._position) if copy is None else copy
+        self._position += 1 << (_HASH_BITS - depth)
+        return content

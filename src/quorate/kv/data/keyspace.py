@@ -1,0 +1,251 @@
+"""All databases of a node."""
+
+from collections import deque
+from typing import Final
+
+from quorate.kv.data.changes import Changes
+from quorate.kv.data.database import NEVER, Clock, Database
+from quorate.kv.data.journal import Journal
+from quorate.kv.data.ledger import Ledger
+from quorate.kv.data.script_store import ScriptStore
+from quorate.kv.errors import CommandError
+from quorate.kv.work import (
+    DEFAULT_MAX_WORK_MS,
+)
+from quorate.slices import pause_point
+
+DATABASES: Final = 16
+DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
+LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
+"""The longest value from level 2 on. Each server refuses shorter ones as it is configured."""
+
+DEFAULT_COMPARE_PERIOD_S: Final = 3600
+
+FREED_PER_MS = 20
+"""How many expired keys are freed for each millisecond between the dates of two entries.
+
+Faster, and all commands would wait when a million keys expire at once. It is part of level 2.
+"""
+MAX_FREED = 200
+"""With one entry no more are freed, however long after the one before it comes."""
+FREED_PER_STEP = 500
+"""How many keys of a dropped database, or members of a value, are freed at a time."""
+MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
+"""Data and removed values together may take this much more than the data took before."""
+_DATABASE_BYTES: Final = 8 * 1024
+"""The computed memory of a dropped database, without its keys. It belongs to level 7."""
+
+_LEAST_MARGIN_BYTES: Final = 1024 * 1024
+_LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
+"""Holds the longest element that a request can bring by default, with its key."""
+_LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
+"""In its place under a fitted limit, which is low only on nodes that accept no such element. A
+follower holds at least five copies of a reply."""
+
+
+def databases_at(level: int) -> int:
+    """Returns how many databases there are at a level."""
+    return 1 if level == 1 else DATABASES
+
+
+class Keyspace:
+    """The databases.
+
+    Args:
+        max_value_bytes: the longest value. It decides whether a command succeeds, so it is part of
+            the replicated state.
+
+    Attributes:
+        clock: by which keys expire.
+        databases: by number.
+        scripts: and libraries of functions.
+        max_memory: while `size` is above this, writes that may add data are refused; 0 for no
+            limit.
+        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, to 0 too.
+        is_max_memory_proposed: whether it is a default that a leader has proposed.
+        is_max_memory_fitted: whether the last such default came from the memory of the voters.
+        max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
+        compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
+        must_undo: whether an inner recording has asked for the undo of the outermost one.
+        expired_keys: how many were freed; no part of the replicated state.
+    """
+
+    def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
+        self.max_value_bytes = max_value_bytes
+        self.max_memory = 0
+        self.is_max_memory_chosen = False
+        self.is_max_memory_proposed = False
+        self.is_max_memory_fitted = False
+        self.max_work_ms = DEFAULT_MAX_WORK_MS
+        self.compare_period_s = DEFAULT_COMPARE_PERIOD_S
+        self.expired_keys = 0
+        self.clock = Clock()
+        self.scripts = ScriptStore()
+        self.must_undo = False
+        self._ledger = Ledger()
+        self._dropped: deque[Database] = deque()
+        self._most_bytes = MAX_EXCESS_BYTES
+        self._journal = Journal()
+        self._recordings = 0
+        self._old_size = 0
+        self._old_next_ms = NEVER
+        self._recorded_drops: list[Database] = []
+        self._old_databases: list[tuple[Database, Changes]] = []
+        self.databases = [
+            Database(self.clock, self._ledger, self._journal) for _ in range(DATABASES)
+        ]
+
+    @property
+    def size(self) -> int:
+        """The computed memory of all keys, in bytes."""
+        return self._ledger.size
+
+    @property
+    def is_full(self) -> bool:
+        """Whether `max_memory` refuses writes."""
+        return 0 < self.max_memory < self._ledger.size
+
+    def has_room_for(self, size: int) -> bool:
+        """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`.
+
+        What a recording keeps alive counts, and it may always keep what there was at its beginning.
+        """
+        limit = self.max_memory
+        if not limit:
+            return True
+        most = limit + max(_LEAST_MARGIN_BYTES, limit // 8)
+        if self._recordings:
+            most = max(most, self._old_size)
+        return self._ledger.size + self._journal.kept_bytes + size <= most
+
+    @property
+    def max_reply_bytes(self) -> int:
+        """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
+        if not self.max_memory:
+            return LARGEST_VALUE_BYTES
+        is_fitted = self.is_max_memory_proposed and self.is_max_memory_fitted
+        least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
+        return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
+
+    def too_long(self) -> CommandError:
+        """Returns the error for a value that is longer than the limit."""
+        limit = self.max_value_bytes
+        return CommandError(f"string exceeds maximum allowed size ({limit} bytes)")
+
+    def swap(self, one: int, other: int) -> None:
+        """Lets two databases change their numbers."""
+        self._record_databases()
+        databases = self.databases
+        databases[one], databases[other] = databases[other], databases[one]
+        databases[one].note_change_of_all()
+        databases[other].note_change_of_all()
+
+    def clear(self, only: Database | None = None) -> None:
+        """Removes all keys, or those of one database. `free` frees their memory later."""
+        self._record_databases()
+        for number, database in enumerate(self.databases):
+            if only not in (None, database):
+                continue
+            if not database.is_unused:
+                self._ledger.size -= database.size
+                if self._journal.is_open:
+                    self._recorded_drops.append(database)
+                    self._journal.kept_bytes += _DATABASE_BYTES + database.size
+                else:
+                    self._drop(database)
+                self.databases[number] = Database(self.clock, self._ledger, self._journal)
+            self.databases[number].note_change_of_all()
+        self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+
+    def _drop(self, database: Database) -> None:
+        self._dropped.append(database)
+        self._ledger.waiting_bytes += _DATABASE_BYTES + database.size
+
+    def begin_recording(self) -> None:
+        """Records all changes for `undo`. Neither `enter` nor a snapshot comes between.
+
+        Recordings nest, and only the outermost one can be undone.
+        """
+        self._recordings += 1
+        if self._recordings == 1:
+            self._journal.is_open = True
+            self.must_undo = False
+            self._old_size, self._old_next_ms = self._ledger.size, self.clock.next_ms
+
+    def _record_databases(self) -> None:
+        if self._journal.is_open and not self._old_databases:
+            self._old_databases = [(each, each.changes) for each in self.databases]
+
+    def undo(self) -> None:
+        """Takes back all changes since `begin_recording`; an inner recording sets `must_undo`."""
+        if self._recordings > 1:
+            self.must_undo = True
+            return
+        self._journal.undo()
+        for number, (database, changes) in enumerate(self._old_databases):
+            self.databases[number], database.changes = database, changes
+        self._recorded_drops.clear()
+        self._ledger.size, self.clock.next_ms = self._old_size, self._old_next_ms
+
+    def end_recording(self) -> None:
+        self._recordings -= 1
+        if self._recordings:
+            return
+        self._journal.close()
+        removed = self._journal.removed
+        while removed:
+            value = removed.pop()
+            self._ledger.free_later(value, value.counted_bytes)
+        while self._recorded_drops:
+            self._drop(self._recorded_drops.pop())
+        self._old_databases.clear()
+
+    def abandon(self) -> None:
+        """Leaves all data to `free`, also if a recording was cancelled at any point."""
+        self._recordings = 1
+        self.end_recording()
+        self.clear()
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """No key expires before this time; None if none does."""
+        return None if self.clock.next_ms == NEVER else self.clock.next_ms
+
+    def enter(self, date_ms: int) -> None:
+        """Takes in the date of the next entry, and frees some of the keys that have expired."""
+        elapsed_ms = date_ms - self.clock.now_ms
+        self.clock.now_ms = date_ms
+        if date_ms < self.clock.next_ms or elapsed_ms <= 0:
+            return
+        count = min(FREED_PER_MS * elapsed_ms, MAX_FREED)
+        for database in self.databases:
+            freed = database.free_expired(count)
+            self.expired_keys += freed
+            count -= freed
+            count -= database.free_expired_fields(count)
+        self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+
+    def free(self) -> bool:
+        """Frees some keys of dropped databases or large values. Returns whether there are more."""
+        ledger, dropped = self._ledger, self._dropped
+        if not ledger.removed and dropped:
+            database = dropped[0]
+            size = database.size
+            if not database.free(FREED_PER_STEP):
+                dropped.popleft()
+                size += _DATABASE_BYTES
+            ledger.waiting_bytes -= size - database.size
+        ledger.free(FREED_PER_STEP)
+        return bool(ledger.removed or dropped)
+
+    def free_excess(self, needed: int = 0) -> None:
+        """Frees removed values until this many bytes fit into the memory that the data had before.
+
+        So a large value is freed at leisure, unless new data takes its place sooner. It may pause.
+        """
+        ledger = self._ledger
+        while ledger.waiting_bytes:
+            if ledger.size + ledger.waiting_bytes + needed <= self._most_bytes or not self.free():
+                return
+            pause_point()
+        self._most_bytes = ledger.size + self._journal.kept_bytes + MAX_EXCESS_BYTES

@@ -1,0 +1,285 @@
+"""A list, as a deque of short tuples.
+
+A change replaces a tuple and never changes one. So a snapshot or a copy only copies the deque, and
+the garbage collector stops looking at the elements.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from quorate.kv.data.collection import (
+    ENCODED_MEMBER_BYTES,
+    PART_BYTES,
+    Collection,
+    Parts,
+    total_length,
+)
+from quorate.kv.parts import release
+from quorate.slices import PART_ITEMS, in_parts, pause_point
+
+CHUNK_ELEMENTS: Final = 128
+"""No chunk is longer, and none is empty."""
+_SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
+"""Only the first and the last chunk may be shorter."""
+_PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
+_CHUNKS_PER_RECORD: Final = 16
+"""With a record for this many chunks, all chunks are recorded, and no further change."""
+
+_Chunk = tuple[bytes, ...]
+_Part = tuple[int, list[bytes]]
+_Change = tuple[int, int, list[_Chunk], int, int]
+"""How many chunks stay on the left and on the right, the old ones between, length and bytes."""
+
+
+class List(Collection):
+    """Elements by position, from 0. To reach one costs by its distance from the nearer end."""
+
+    type_name: ClassVar[str] = "list"
+    member_bytes: ClassVar[int] = 56
+    tag: ClassVar[int] = 1
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._chunks: deque[_Chunk] = deque()
+        self._length = 0
+        self._changes: list[_Change] | None = None  # while it records
+        self._is_all_recorded = False
+
+    def __len__(self) -> int:
+        return self._length
+
+    def _locate(self, position: int) -> tuple[int, int]:
+        """Returns the number of the chunk with an element, and the element's offset in it."""
+        assert 0 <= position < self._length
+        if 2 * position < self._length:
+            number = 0
+            for chunk in self._chunks:
+                if position < len(chunk):
+                    break
+                number += 1  # noqa: SIM113 - as in the other direction
+                position -= len(chunk)
+        else:
+            number = len(self._chunks)
+            position -= self._length
+            for chunk in reversed(self._chunks):
+                number -= 1
+                position += len(chunk)
+                if position >= 0:
+                    break
+        return number, position
+
+    def at(self, position: int) -> bytes:
+        """Returns an existing element."""
+        number, offset = self._locate(position)
+        return self._chunks[number][offset]
+
+    def end(self, *, is_left: bool) -> bytes:
+        """Returns the first or the last element."""
+        return self._chunks[0][0] if is_left else self._chunks[-1][-1]
+
+    def between(self, start: int, stop: int) -> list[bytes]:
+        """Returns the elements from one position to before another, both within the list."""
+        found: list[bytes] = []
+        if start < stop:
+            number, offset = self._locate(start)
+            for chunk in self._chunks_from(number):
+                found.extend(chunk[offset : offset + stop - start - len(found)])
+                if len(found) == stop - start:
+                    break
+                offset = 0
+                if len(found) > PART_ITEMS:
+                    pause_point()
+        return found
+
+    def _chunks_from(self, number: int) -> Iterator[_Chunk]:
+        rest = len(self._chunks) - number
+        if number <= rest:
+            return islice(self._chunks, number, None)
+        return reversed([*islice(reversed(self._chunks), rest)])
+
+    def from_end(self, *, is_left: bool) -> Iterator[bytes]:
+        """Returns all elements, beginning at one end. The list must not change meanwhile."""
+        if is_left:
+            return chain.from_iterable(self._chunks)
+        return chain.from_iterable(map(reversed, reversed(self._chunks)))
+
+    # ------------------------------------------------------------------ changes
+
+    def _prepare_record(self) -> bool:
+        """Returns whether the next change needs a record. Many would outgrow the list itself."""
+        changes, chunks = self._changes, self._chunks
+        if changes is None or self._is_all_recorded:
+            return False
+        if len(changes) * _CHUNKS_PER_RECORD < len(chunks):
+            return True
+        self._record(0, [*chunks], len(chunks))
+        self._is_all_recorded = True
+        return False
+
+    def _count_removed(self, count: int, length: int) -> None:
+        self._length -= count
+        self.content_bytes -= length
+        if self._changes is not None:
+            self.kept_bytes += self.size_for(count, length)
+
+    def _record(self, number: int, old: list[_Chunk], total: int) -> None:
+        """Records that of `total` chunks, these are replaced; the first one has this number."""
+        assert self._changes is not None
+        right = total - number - len(old)
+        self._changes.append((number, right, old, self._length, self.content_bytes))
+
+    def _record_end(self, count: int, *, is_left: bool) -> None:
+        """Records the chunks that have this many elements at one end."""
+        chunks = self._chunks
+        ends = iter(chunks) if is_left else reversed(chunks)
+        old = [*islice(ends, 2 + count // _SHORTEST_INNER)]
+        if is_left:
+            self._record(0, old, len(chunks))
+        else:
+            self._record(len(chunks) - len(old), old[::-1], len(chunks))
+
+    def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
+        """Adds elements at one end, one after the other."""
+        if len(elements) > PART_ITEMS:
+            for part in in_parts(elements):
+                self.push(part, is_left=is_left)
+            return
+        if self._prepare_record():
+            self._record_end(1, is_left=is_left)
+        chunks, new = self._chunks, tuple(elements)
+        done = CHUNK_ELEMENTS - len(chunks[0 if is_left else -1]) if chunks else 0
+        if done and is_left:
+            chunks[0] = new[done - 1 :: -1] + chunks[0]
+        elif done:
+            chunks[-1] += new[:done]
+        while done < len(new):
+            chunk = new[done : done + CHUNK_ELEMENTS]
+            if is_left:
+                chunks.appendleft(chunk[::-1])
+            else:
+                chunks.append(chunk)
+            done += CHUNK_ELEMENTS
+        self._length += len(new)
+        self.content_bytes += total_length(new)
+
+    def drop(self, count: int, *, is_left: bool) -> None:
+        """Removes existing elements at one end."""
+        if self._prepare_record():
+            self._record_end(count, is_left=is_left)
+        chunks, end = self._chunks, 0 if is_left else -1
+        while count:
+            dropped = chunks[end]
+            if count >= len(dropped):
+                del chunks[end]
+            elif is_left:
+                dropped, chunks[0] = dropped[:count], dropped[count:]
+            else:
+                chunks[-1], dropped = dropped[:-count], dropped[-count:]
+            count -= len(dropped)
+            self._count_removed(len(dropped), total_length(dropped))
+            if count:
+                pause_point()
+
+    def replace(self, start: int, stop: int, elements: list[bytes]) -> None:
+        """Puts any number of elements in the place of one or more."""
+        chunks, count, needs_record = self._chunks, stop - start, self._prepare_record()
+        number, offset = self._locate(start)
+        chunks.rotate(-number)
+        old: list[_Chunk] = []
+        run: list[bytes] = [*chunks[0][:offset]]
+        for part in in_parts(elements):
+            run += part
+        rest, length = count, 0
+        # With the chunk that follows, if too few elements would remain for one of their own.
+        while rest or (len(run) < _SHORTEST_INNER and len(chunks) > number):
+            if old:
+                pause_point()
+            chunk = chunks.popleft()
+            old.append(chunk)
+            removed = chunk[offset : offset + rest]
+            run += chunk[offset + rest :]
+            rest, length, offset = rest - len(removed), length + total_length(removed), 0
+        if needs_record:
+            self._record(number, old, len(chunks) + len(old))
+        else:
+            release(old, _PART_CHUNKS)
+        self._count_removed(count, length)
+        self._length += len(elements)
+        self.content_bytes += total_length(elements)
+        for left in range(-(-len(run) // CHUNK_ELEMENTS), 0, -1):
+            size = len(run) // left
+            chunks.appendleft(tuple(run[-size:]))
+            del run[-size:]
+            if left > _PART_CHUNKS:
+                pause_point()
+        chunks.rotate(number)
+
+    # ------------------------------------------------------------------ for its database
+
+    def packed(self) -> object:
+        return self.tag, [*chain.from_iterable(self._chunks)]
+
+    def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
+        self._chunks.append(tuple(part[1]))
+        self._length = len(part[1])
+
+    def copy(self) -> "List":
+        copy = List()
+        copy._chunks, copy._length = self._chunks.copy(), self._length
+        copy.content_bytes = self.content_bytes
+        return copy
+
+    def begin_recording(self) -> None:
+        self._changes, self._is_all_recorded = [], False
+
+    def undo(self) -> None:
+        chunks = self._chunks
+        while self._changes:
+            left, right, old, self._length, self.content_bytes = self._changes.pop()
+            chunks.rotate(-left)
+            for _ in range(len(chunks) - left - right):
+                pause_point()
+                chunks.popleft()
+            chunks.extendleft(reversed(old))
+            chunks.rotate(left)
+            pause_point()
+        self._is_all_recorded = False
+
+    def end_recording(self) -> None:
+        while self._changes:
+            release(self._changes.pop()[2], _PART_CHUNKS)
+            if self._changes:
+                pause_point()
+        self._changes = None
+
+    def walk(self) -> Parts:
+        return self._parts(self._chunks.copy())
+
+    def _parts(self, chunks: deque[_Chunk]) -> Parts:
+        part: list[bytes] = []
+        size = 0
+        while chunks:
+            for element in chunks.popleft():
+                part.append(element)
+                size += len(element) + ENCODED_MEMBER_BYTES
+                if size >= PART_BYTES:
+                    yield (self.tag, part), size
+                    part, size = [], 0
+        if part:
+            yield (self.tag, part), size
+
+    def restore(self, part: object) -> None:
+        _, elements = msgspec.convert(part, _Part)
+        self.push(elements, is_left=False)
+
+    def digest_items(self) -> Iterator[object]:
+        return chain.from_iterable(self._chunks)
+
+    def free(self, count: int) -> bool:
+        while self._chunks and count > 0:
+            count -= len(self._chunks.pop())
+        return bool(self._chunks)

@@ -1,0 +1,214 @@
+"""The scripts and libraries that a cluster keeps: their texts are replicated state.
+
+Scripts are a cache, as in Redis: a client that gets `NOSCRIPT` sends the text again. Those of
+`SCRIPT LOAD` are kept apart, so that a program that sends ever new texts by `EVAL` cannot evict
+them. Libraries are never evicted. These limits hold from level 6 on.
+"""
+
+import hashlib
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from quorate.kv.data.script_notes import ScriptNotes
+from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7
+from quorate.kv.lua.sandbox import Sandbox
+from quorate.kv.work import WORK_LEVEL
+
+SCRIPTS_LEVEL: Final = 6
+
+MAX_EVALUATED_SCRIPTS: Final = 1_000
+MAX_LOADED_SCRIPTS: Final = 10_000
+MAX_SCRIPTS_BYTES: Final = 16 * 1024 * 1024
+"""For each of the two kinds."""
+MAX_FUNCTIONS: Final = 2_000
+MAX_LIBRARIES_BYTES: Final = 8 * 1024 * 1024
+
+
+class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
+    """A script.
+
+    Attributes:
+        source: its whole text.
+        flags: those of its first line; None if that does not begin with `#!`.
+        is_loaded: whether `SCRIPT LOAD` has sent it.
+    """
+
+    source: bytes
+    flags: tuple[str, ...] | None
+    is_loaded: bool
+
+
+class Function(msgspec.Struct, frozen=True, array_like=True):
+    """What a library has registered."""
+
+    name: bytes
+    description: bytes | None
+    flags: tuple[str, ...]
+
+
+class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The text of a `FUNCTION LOAD`, with its functions."""
+
+    name: bytes
+    source: bytes
+    functions: tuple[Function, ...]
+
+    @property
+    def size(self) -> int:
+        """The length of all its texts."""
+        texts = [len(each.name) + len(each.description or b"") for each in self.functions]
+        return len(self.source) + sum(texts)
+
+
+def sha_of(source: bytes) -> bytes:
+    """Returns the name of a script: its SHA-1 in hexadecimal."""
+    return hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
+
+
+_Entry = tuple[int, SavedScript]
+"""A script after the number of its last use, from which an undo knows the old order."""
+
+
+class _Cache:
+    """Scripts by name. The one that was used longest ago comes first, and is evicted first."""
+
+    def __init__(self, most: int) -> None:
+        self._entries: OrderedDict[bytes, _Entry] = OrderedDict()
+        self._most = most
+        self._size = 0
+        self._uses = 0
+        self.old_entries: dict[bytes, _Entry | None] | None = None  # None unless it records
+
+    @property
+    def scripts(self) -> list[SavedScript]:
+        return [script for _, script in self._entries.values()]
+
+    def use(self, sha: bytes) -> SavedScript | None:
+        entry = self._entries.get(sha)
+        if entry is None:
+            return None
+        self._put_last(sha, entry[1])
+        return entry[1]
+
+    def add(self, sha: bytes, script: SavedScript) -> None:
+        self._put_last(sha, script)
+        self._size += len(script.source)
+        while len(self._entries) > self._most or self._size > MAX_SCRIPTS_BYTES:
+            self.discard(next(iter(self._entries)))
+
+    def discard(self, sha: bytes) -> None:
+        if sha in self._entries:
+            self._record(sha)
+            self._size -= len(self._entries.pop(sha)[1].source)
+
+    def undo(self) -> None:
+        if self.old_entries:
+            merged = {**self._entries, **self.old_entries}
+            kept = [(sha, entry) for sha, entry in merged.items() if entry is not None]
+            self._entries = OrderedDict(sorted(kept, key=lambda each: each[1][0]))
+            self._size = sum(len(script.source) for script in self.scripts)
+
+    def _put_last(self, sha: bytes, script: SavedScript) -> None:
+        self._record(sha)
+        self._uses += 1
+        self._entries[sha] = self._uses, script
+        self._entries.move_to_end(sha)
+
+    def _record(self, sha: bytes) -> None:
+        if self.old_entries is not None:
+            self.old_entries.setdefault(sha, self._entries.get(sha))
+
+
+class ScriptStore:
+    """All scripts and libraries.
+
+    Attributes:
+        libraries: by name; read-only.
+        functions: by name in lower case, each with its library; read-only.
+        notes: no part of the state.
+    """
+
+    def __init__(self) -> None:
+        self.libraries: dict[bytes, Library] = {}
+        self.functions: dict[bytes, tuple[Library, Function]] = {}
+        self._sandboxes = Sandbox(LEVEL_6), Sandbox(LEVEL_7)
+        self.notes = ScriptNotes()
+        self._caches: tuple[_Cache, _Cache]
+        self.flush_scripts()
+        self.end_recording()
+
+    def sandbox(self, level: int) -> Sandbox:
+        """Returns what runs scripts by the rules of a level. It is no part of the state."""
+        return self._sandboxes[level >= WORK_LEVEL]
+
+    def begin_recording(self) -> None:
+        """Records all changes for `undo`, also those of the order of eviction."""
+        self._recorded = self._caches, self.libraries, self.functions
+        for cache in self._caches:
+            cache.old_entries = {}
+
+    def undo(self) -> None:
+        """Takes back all changes since `begin_recording`."""
+        self._caches, self.libraries, self.functions = self._recorded
+        for cache in self._caches:
+            cache.undo()
+
+    def end_recording(self) -> None:
+        self._recorded = self._caches, self.libraries, self.functions
+        for cache in self._caches:
+            cache.old_entries = None
+
+    def flush_scripts(self) -> None:
+        self._caches = _Cache(MAX_EVALUATED_SCRIPTS), _Cache(MAX_LOADED_SCRIPTS)
+
+    def use(self, sha: bytes) -> SavedScript | None:
+        """Returns a script, which will be evicted last; None if there is no such."""
+        for cache in self._caches:
+            script = cache.use(sha)
+            if script is not None:
+                return script
+        return None
+
+    def add(self, sha: bytes, script: SavedScript) -> None:
+        """Adds or replaces a script."""
+        for cache in self._caches:
+            cache.discard(sha)
+        self._caches[script.is_loaded].add(sha, script)
+
+    def set_libraries(self, libraries: Iterable[Library]) -> None:
+        """Replaces all libraries. Of two with one name, the later one counts.
+
+        Raises:
+            CommandError: two functions have one name, or a limit is exceeded. Nothing has changed.
+        """
+        by_name = {library.name: library for library in libraries}
+        functions: dict[bytes, tuple[Library, Function]] = {}
+        for library in by_name.values():
+            for function in library.functions:
+                if function.name.lower() in functions:
+                    name = function.name.decode(errors="replace")
+                    raise CommandError(f"Function {name} already exists")
+                functions[function.name.lower()] = library, function
+        size = sum(library.size for library in by_name.values())
+        if len(functions) > MAX_FUNCTIONS or size > MAX_LIBRARIES_BYTES:
+            raise CommandError(
+                f"all libraries together may have {MAX_FUNCTIONS} functions and "
+                f"{MAX_LIBRARIES_BYTES} bytes: remove some with FUNCTION DELETE"
+            )
+        self.libraries, self.functions = by_name, functions
+
+    def saved(self) -> list[SavedScript | Library]:
+        """Returns the whole state, in the order in which `restore` takes it."""
+        evaluated, loaded = self._caches
+        return [*evaluated.scripts, *loaded.scripts, *self.libraries.values()]
+
+    def restore(self, saved: SavedScript | Library) -> None:
+        if isinstance(saved, SavedScript):
+            self.add(sha_of(saved.source), saved)
+        else:
+            self.libraries[saved.name] = saved
+            self.functions |= {each.name.lower(): (saved, each) for each in saved.functions}

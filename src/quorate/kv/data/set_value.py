@@ -1,0 +1,42 @@
+"""A set."""
+
+from typing import ClassVar, Final
+
+import msgspec
+
+from quorate.kv.data.keyed import Keyed
+from quorate.protocol.integers import is_integer
+
+_Part = tuple[int, dict[bytes, bool], bool]
+_MAX_SORTED: Final = 512
+
+
+def in_reply_order(members: list[bytes]) -> list[bytes]:
+    """Returns few members sorted if all are integers, as from Redis; other members as they are."""
+    if len(members) <= _MAX_SORTED and all(is_integer(member) for member in members):
+        return sorted(members, key=int)
+    return members
+
+
+class Set(Keyed[bool]):
+    """Each member has the value True."""
+
+    type_name: ClassVar[str] = "set"
+    member_bytes: ClassVar[int] = 98
+    tag: ClassVar[int] = 2
+
+    def add(self, member: bytes) -> None:
+        """Adds a member, which may exist."""
+        self.set(member, value=True)
+
+    def names(self) -> list[bytes]:
+        return in_reply_order(super().names())
+
+    def copy(self) -> "Set":
+        copy = Set()
+        self._fill(copy)
+        return copy
+
+    def restore(self, part: object) -> None:
+        _, members, is_hashed = msgspec.convert(part, _Part)
+        self._restore(members, is_hashed=is_hashed)

@@ -1,0 +1,140 @@
+"""What a key can hold, and the forms in which a database keeps it."""
+
+from typing import TypeAlias, final
+
+import msgspec
+
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.hashed_dict import LAST_TAKEN
+from quorate.kv.errors import CommandError
+from quorate.kv.string_parts import copy_string
+from quorate.slices import pause_point
+
+_PART_BYTES = 2 * 1024 * 1024
+_UNNOTICED_BYTES = 16 * 1024
+
+
+class Growing(bytearray):
+    """A string that was appended to. It grows in place: else each `APPEND` would copy the whole.
+
+    Attributes:
+        walks: the number of snapshots when this object was made; an older one may be in use.
+    """
+
+    __slots__ = ("walks",)
+
+    def __init__(self, walks: int) -> None:
+        super().__init__()
+        self.walks = walks
+
+    @classmethod
+    def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
+        """Returns one with this content. It pauses by itself, for this work is not counted."""
+        copy = cls(walks)
+        if len(content) <= _UNNOTICED_BYTES:
+            copy += content
+            return copy
+        part = _part_bytes(len(content))
+        with memoryview(content) as view:
+            for start in range(0, len(content), part):
+                copy += view[start : start + part]
+                pause_point()
+        return copy
+
+    def pad(self, length: int) -> None:
+        """Adds zeros up to this length. It may pause."""
+        missing = length - len(self)
+        if missing <= _PART_BYTES:
+            self.extend(bytes(missing))
+            return
+        zeros = memoryview(bytes(_part_bytes(missing)))
+        while len(self) < length:
+            self.extend(zeros[: length - len(self)])
+            pause_point()
+
+
+def _part_bytes(length: int) -> int:
+    """Returns a sixth or more: a `bytearray` that grows by less reserves an eighth more."""
+    return -(-length // min(6, -(-length // _PART_BYTES)))
+
+
+@final  # `type(x) is Packed` is quick, where `isinstance` asks the metaclass
+class Packed(msgspec.Struct, frozen=True, gc=False):
+    """A small collection as one string, which takes a fraction of the memory.
+
+    Each command on it gets a collection of its own, and the database packs that again.
+
+    Attributes:
+        kind: of the collection.
+        data: its only part, encoded.
+        content_bytes: of the collection.
+    """
+
+    kind: type[Collection]
+    data: bytes
+    content_bytes: int
+
+
+class Leftovers(list[tuple[bytes, bytes, object]]):
+    """The last of many keys that have expired: deadlines, keys and values.
+
+    They are freed a few at a time, for the reason that `HashedDict.take` gives.
+    """
+
+    def free(self, _count: int) -> bool:
+        """Frees some of them. Returns whether there are more."""
+        del self[-LAST_TAKEN:]
+        return bool(self)
+
+
+String: TypeAlias = bytes | Growing
+Value: TypeAlias = String | Collection
+Kept: TypeAlias = Value | Packed
+
+
+@final
+class Expiring(msgspec.Struct, frozen=True, gc=False):
+    """A value with a time to live.
+
+    Attributes:
+        value: until then.
+        deadline_ms: the key is gone from the first entry on that is at or after this time.
+    """
+
+    value: Kept
+    deadline_ms: int
+
+
+Stored: TypeAlias = Kept | Expiring
+
+
+def with_deadline(stored: Stored) -> tuple[Kept, int]:
+    """Returns a value, and when it expires; 0 if it does not."""
+    return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
+
+
+def type_of(value: Value) -> str:
+    """Returns the type, as Redis names it."""
+    return "string" if isinstance(value, String) else value.type_name
+
+
+def copy_of(value: Value) -> Value:
+    """Returns an equal value that changes by itself, and takes up memory of its own.
+
+    If both shared it, a restart would need more memory than there was before.
+    """
+    return copy_string(value) if isinstance(value, String) else value.copy()
+
+
+def encodable(value: String) -> bytes | memoryview:
+    """Returns a string as msgspec can encode it, without a copy.
+
+    It cannot grow before the result is dropped.
+    """
+    return memoryview(value) if isinstance(value, Growing) else value
+
+
+def wrong_type() -> CommandError:
+    """Returns the error of a command for another type of value."""
+    text = "Operation against a key holding the wrong kind of value"
+    return CommandError(text, code="WRONGTYPE")

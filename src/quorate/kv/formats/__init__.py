@@ -1,0 +1,1 @@
+"""Commands, replies and data as the log and snapshots hold them."""

@@ -1,0 +1,250 @@
+"""Snapshots of a keyspace from level 2 on, in sections."""
+
+import hashlib
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from quorate.kv.acl.users import Users
+from quorate.kv.data.changes import Changes
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.database import Database
+from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
+from quorate.kv.data.list_value import List
+from quorate.kv.data.packing import unpack
+from quorate.kv.data.script_store import Library, SavedScript
+from quorate.kv.data.set_value import Set
+from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.values import Packed, String, encodable, with_deadline
+from quorate.kv.errors import MalformedError
+from quorate.kv.string_parts import frozen
+from quorate.kv.work import DEFAULT_MAX_WORK_MS
+
+SECTION_BYTES = 64 * 1024
+"""A section ends with the value that reaches this."""
+
+STRING_PART_BYTES = 1024 * 1024
+"""From level 7 on a longer string is cut into parts, so that no section is a copy of all of it."""
+
+_MORE_OF_STRING, _END_OF_STRING = -1, -2
+"""Each part of a string is a list of one of these tags and its bytes."""
+
+_ITEM_BYTES = 12
+"""About how many bytes an item takes in a section beside its key and value."""
+
+_Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
+"""Key, a string or a part of one or of a collection, and deadline or 0. Parts follow each other."""
+
+_KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
+
+
+class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The attributes of a `Keyspace` that level 7 has added."""
+
+    max_work_ms: int = DEFAULT_MAX_WORK_MS
+    is_max_memory_chosen: bool = False
+    is_max_memory_proposed: bool = False
+    is_max_memory_fitted: bool = False
+    compare_period_s: int = DEFAULT_COMPARE_PERIOD_S
+
+
+class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A part of a snapshot. Each snapshot has at least one.
+
+    Attributes:
+        max_value_bytes: the longest value of the keyspace.
+        time_ms: by which keys expire.
+        database: whose keys these are.
+        items: in the order of their hashes.
+        changes: when the keys changed; only in the last section of each database.
+        users: in a section of their own, if they have ever changed.
+        max_memory: in a section of its own, if there is a limit.
+        script: or a library, each in a section of its own.
+        settings: in a section of their own, if they differ from the defaults.
+    """
+
+    max_value_bytes: int
+    time_ms: int
+    database: int
+    items: list[_Item]
+    changes: Changes | None = None
+    users: Users | None = None
+    max_memory: int = 0
+    script: SavedScript | Library | None = None
+    settings: Settings | None = None
+
+
+_NO_CHANGES = Changes()
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(Section)
+
+
+def _changed_settings(keyspace: Keyspace) -> Settings | None:
+    settings = Settings(
+        keyspace.max_work_ms,
+        keyspace.is_max_memory_chosen,
+        keyspace.is_max_memory_proposed,
+        keyspace.is_max_memory_fitted,
+        keyspace.compare_period_s,
+    )
+    return None if settings == Settings() else settings
+
+
+def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterator[bytes]:
+    """Returns the state as of now, in sections."""
+    walks = [
+        (number, database.walk(), database.changes.copy())
+        for number, database in enumerate(keyspace.databases)
+        if number == 0 or not database.is_unused or database.changes != _NO_CHANGES
+    ]
+    head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
+    max_memory = keyspace.max_memory
+    settings = _changed_settings(keyspace)
+    scripts = keyspace.scripts.saved()
+
+    def sections() -> Iterator[bytes]:
+        if users.index:
+            yield _encoder.encode((*head, 0, [], None, users))
+        if max_memory:
+            yield _encoder.encode((*head, 0, [], None, None, max_memory))
+        if settings is not None:
+            yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
+        for script in scripts:
+            yield _encoder.encode((*head, 0, [], None, None, 0, script))
+        for database, walk, changes in walks:
+            items: list[object] = []
+            size = 0
+            for item, item_bytes in _parts(walk, cuts_strings=cuts_strings):
+                items.append(item)
+                size += item_bytes
+                del item
+                if size >= SECTION_BYTES:
+                    section = _encoder.encode((*head, database, items))
+                    items.clear()  # so that values can grow before the next section
+                    size = 0
+                    yield section
+            # Database 0 tells the limit and the time; of others there may be nothing to tell.
+            if items or changes.of_all or changes.of_some or database == 0:
+                section = _encoder.encode((*head, database, items, changes))
+                items.clear()
+                yield section
+
+    return sections()
+
+
+def _parts(walk: DatabaseWalk, *, cuts_strings: bool) -> Iterator[tuple[object, int]]:
+    """Yields items as they are encoded, with their sizes in bytes."""
+    for some in walk:
+        for key, value, deadline_ms in some:
+            size = len(key) + _ITEM_BYTES
+            if cuts_strings and isinstance(value, String) and len(value) > STRING_PART_BYTES:
+                for start in range(0, len(value), STRING_PART_BYTES):
+                    end = start + STRING_PART_BYTES
+                    tag = _MORE_OF_STRING if end < len(value) else _END_OF_STRING
+                    yield (key, [tag, value[start:end]], deadline_ms), size + STRING_PART_BYTES
+            elif isinstance(value, String):
+                yield (key, encodable(value), deadline_ms), size + len(value)
+            elif isinstance(value, Packed):
+                yield (key, msgspec.Raw(value.data), deadline_ms), size + len(value.data)
+            else:
+                for part, part_bytes in value:
+                    yield (key, part, deadline_ms), size + part_bytes
+
+
+def kind_of(part: object) -> type[Collection]:
+    """Returns the kind of the collection whose first part this is."""
+    tag = part[0] if isinstance(part, list) and part else None
+    return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
+
+
+def is_string_part(part: object) -> bool:
+    """Whether this is a part of a long string; its second element has the bytes."""
+    if not isinstance(part, list) or len(part) != 2:
+        return False
+    return part[0] in (_MORE_OF_STRING, _END_OF_STRING) and isinstance(part[1], bytes)
+
+
+def decode_section(section: bytes) -> Section:
+    """Decodes a section that `snapshot` has returned."""
+    return _decoder.decode(section)
+
+
+def restore(section: bytes, keyspace: Keyspace) -> Users | None:
+    """Adds one section of a snapshot to a new keyspace; returns the users if it has them.
+
+    Raises:
+        MalformedError: the bytes are not a section.
+    """
+    try:
+        contents = decode_section(section)
+        database = keyspace.databases[contents.database]
+    except (msgspec.DecodeError, UnicodeDecodeError, IndexError) as error:
+        raise MalformedError(f"not a section of a keyspace: {error}") from error
+    keyspace.max_value_bytes = contents.max_value_bytes
+    keyspace.clock.now_ms = contents.time_ms
+    for key, value, deadline_ms in contents.items:
+        if isinstance(value, bytes):
+            database.set(key, value, deadline_ms or None)
+            continue
+        if is_string_part(value):
+            assert isinstance(value, list)
+            _restore_string_part(database, key, value, deadline_ms)
+            continue
+        try:
+            database.restore_part(key, kind_of(value), value, deadline_ms or None)
+        except (ValueError, OverflowError) as error:
+            raise MalformedError(f"not a part of a collection: {error}") from error
+    if contents.max_memory:
+        keyspace.max_memory = contents.max_memory
+    if contents.settings is not None:
+        keyspace.max_work_ms = contents.settings.max_work_ms
+        keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
+        keyspace.is_max_memory_proposed = contents.settings.is_max_memory_proposed
+        keyspace.is_max_memory_fitted = contents.settings.is_max_memory_fitted
+        keyspace.compare_period_s = contents.settings.compare_period_s
+    if contents.script is not None:
+        keyspace.scripts.restore(contents.script)
+    if contents.changes is not None:
+        database.changes = contents.changes
+    return contents.users
+
+
+def _restore_string_part(database: Database, key: bytes, part: list[Any], deadline_ms: int) -> None:
+    if isinstance(database.get(key), Collection):
+        raise MalformedError("a part of a string follows one of a collection")
+    database.append(key, part[1])
+    if part[0] == _END_OF_STRING:
+        whole = database.get(key)
+        assert isinstance(whole, String)
+        # Only now: with a deadline that has passed, the key would be gone before its next part.
+        database.set(key, frozen(whole), deadline_ms or None)
+
+
+def digest(keyspace: Keyspace, users: Users) -> bytes:
+    """Returns a checksum of the whole state."""
+    checksum = hashlib.sha256(_encoder.encode((keyspace.max_value_bytes, keyspace.clock.now_ms)))
+    if users.index:
+        checksum.update(_encoder.encode(users))
+    if keyspace.max_memory:
+        checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
+    if (settings := _changed_settings(keyspace)) is not None:
+        checksum.update(_encoder.encode(settings))
+    for script in keyspace.scripts.saved():
+        checksum.update(_encoder.encode(script))
+    for number, database in enumerate(keyspace.databases):
+        changes = database.changes.copy()
+        checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))
+        for key_hash, key, stored in database.items():
+            kept, deadline_ms = with_deadline(stored)
+            value = unpack(kept)
+            head = (number, key_hash, key, deadline_ms)
+            if isinstance(value, String):
+                checksum.update(_encoder.encode((*head, encodable(value))))
+                continue
+            checksum.update(_encoder.encode((*head, *value.digest_head())))
+            for item in value.digest_items():
+                checksum.update(_encoder.encode(item))
+    return checksum.digest()

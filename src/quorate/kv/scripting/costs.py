@@ -1,0 +1,99 @@
+"""The steps that a command costs a script at level 6, beside those that it counts itself.
+
+The numbers follow from the data and the arguments alone. From level 7 on, commands count all work.
+"""
+
+from typing import Final
+
+from quorate.kv.commands.strings.lcs import lcs_work
+from quorate.kv.data.collection import COLLECTIONS_LEVEL, Collection
+from quorate.kv.data.database import Database
+from quorate.kv.data.values import String
+from quorate.kv.table.definition import Command
+
+_OF_GROUPS: Final = {"hash": 20, "list": 20, "set": 30, "sorted-set": 70, "geo": 100}
+"""To unpack a small collection."""
+_OF_COMMANDS: Final = {
+    "flushall": 300,
+    "flushdb": 100,
+    "hincrbyfloat": 300,
+    "incrbyfloat": 300,
+    "lmove": 60,
+    "object": 1_500,
+    "randomkey": 3_000,
+    "rpoplpush": 60,
+    "scan": 1_000,
+    "smove": 60,
+}
+_OLD_WORD_STEPS: Final = 10
+"""Commands from before level 5 count nothing for their arguments."""
+_COPIED_PER_STEP: Final = 512
+_FREED_PER_STEP: Final = 512
+_MOST_FREEING_STEPS: Final = 300
+"""A larger value is freed later."""
+_LCS_WORK_PER_STEP: Final = 32
+_LCS_LETTER_STEPS: Final = 100
+_KEY_STEPS: Final = 3
+
+_OVERWRITING: Final = frozenset({"append", "bitfield", "setbit", "setrange"})
+_COPYING: Final = frozenset({"decr", "decrby", "incr", "incrby", "incrbyfloat", "move"})
+
+
+def steps_of(command: Command, words: list[bytes], database: Database, grown: set[bytes]) -> int:
+    """Returns the cost of a call that has enough arguments.
+
+    Args:
+        command: the command.
+        words: its name and arguments.
+        database: on which it runs.
+        grown: the keys in it that the script has paid to change in place. The first change is
+            always paid: whether it copies the string differs between servers.
+    """
+    name = command.name
+    steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)
+    if command.level < COLLECTIONS_LEVEL:
+        steps += _OLD_WORD_STEPS * (len(words) - 1)
+    if name in _COPYING:
+        return steps + _length(database, words[1]) // _COPIED_PER_STEP
+    if name in _OVERWRITING and words[1] not in grown:
+        grown.add(words[1])
+        return steps + _length(database, words[1]) // _COPIED_PER_STEP // 2
+    match name:
+        case "del" | "unlink":
+            for key in words[1:]:
+                steps += _KEY_STEPS + min(
+                    (database.size_of(key) or 0) // _FREED_PER_STEP, _MOST_FREEING_STEPS
+                )
+        case "copy":
+            value = database.get(words[1])
+            is_collection = isinstance(value, Collection)
+            steps += len(value or b"") // (1 if is_collection else _COPIED_PER_STEP)
+        case "keys":
+            steps += _KEY_STEPS * len(database)
+        case "lcs":
+            work = lcs_work(_length(database, words[1]), _length(database, words[2]))
+            steps += work // _LCS_WORK_PER_STEP + _LCS_LETTER_STEPS * min(
+                256, _length(database, words[1])
+            )
+        case "rename" | "renamenx":
+            grown.discard(words[2])
+        case "select" | "swapdb":
+            grown.clear()
+    return steps
+
+
+def factor_of(command: Command) -> int:
+    """Returns how often each step counts: a write pays for its undo too."""
+    if not command.is_write:
+        return 1
+    return 3 if command.name.startswith("zremrange") else 2  # members come back one by one
+
+
+def steps_of_growth(added_bytes: int) -> int:
+    """Returns the cost of new data, which a few bytes of arguments can ask for."""
+    return max(0, added_bytes) // _COPIED_PER_STEP
+
+
+def _length(database: Database, key: bytes) -> int:
+    value = database.get(key)
+    return len(value) if isinstance(value, String) else 0

@@ -1,0 +1,235 @@
+"""The commands on libraries of Lua functions."""
+
+from collections.abc import Iterable
+from functools import partial
+from typing import Final
+from zlib import crc32
+
+import msgspec
+
+from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, SCRIPTS_LEVEL, Function, Library
+from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.scripting.host import ScriptHost, spend
+from quorate.kv.scripting.scripts import compile_source, cost_key, kill, running_command, split_keys
+from quorate.kv.table.context import Call
+from quorate.kv.table.definition import Family
+from quorate.kv.table.glob import glob_matches, glob_steps
+from quorate.kv.table.shebang import FLAGS, library_name, shown
+from quorate.kv.table.subcommands import Subcommands
+from quorate.protocol.integers import is_integer
+from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
+
+FUNCTIONS = Family("scripting", "Functions")
+_running = partial(running_command, FUNCTIONS)
+_FUNCTION = Subcommands("FUNCTION")
+_FUNCTION.define("KILL", "Return an error: a function that takes too long ends by itself.")(kill)
+
+_FUNCTION_STEPS: Final = 10
+_LISTED_STEPS: Final = 100
+_BYTES_PER_STEP: Final = 32
+_DUMP_MARK: Final = b"QRF1"
+"""A dump has this, a CRC-32 of the rest, and the texts of the libraries in MessagePack."""
+_DUMP_HEAD_BYTES: Final = 8
+
+
+def _fcall(
+    call: Call, name: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+) -> Reply:
+    found = call.keyspace.scripts.functions.get(name.lower())
+    if found is None:
+        raise CommandError("Function not found")
+    if not is_integer(numkeys):
+        raise CommandError("Bad number of keys provided")
+    library, function = found
+    keys, arguments = split_keys(int(numkeys), words)
+    run = partial(
+        call.keyspace.scripts.sandbox(call.level).run_function,
+        library.source,
+        function.name,
+        keys,
+        arguments,
+    )
+    host = ScriptHost(call, function.flags, is_read_only=is_read_only)
+    return host.run(run, cost_key(name, words))
+
+
+@_running(
+    "FCALL function numkeys [key ...] [argument ...]",
+    summary="Runs a function of a library at one instant.",
+)
+def fcall(call: Call, name: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _fcall(call, name, numkeys, words, is_read_only=False)
+
+
+@_running(
+    "FCALL_RO function numkeys [key ...] [argument ...]",
+    summary="As `FCALL`, for a function with the flag `no-writes`.",
+)
+def fcall_ro(call: Call, name: bytes, numkeys: bytes, *words: bytes) -> Reply:
+    return _fcall(call, name, numkeys, words, is_read_only=True)
+
+
+@FUNCTIONS.command(
+    "FUNCTION subcommand [argument ...]",
+    "noscript may_replicate",
+    "Keeps libraries: `LOAD [REPLACE] code`, `DELETE library`, `FLUSH`, `LIST [LIBRARYNAME "
+    "pattern] [WITHCODE]`, `STATS`, `DUMP`, and `RESTORE payload` with APPEND, REPLACE or FLUSH.",
+    level=SCRIPTS_LEVEL,
+    is_raw=True,
+    subcommands={
+        "delete flush load restore": "write scripting",
+        "dump help kill list stats": "scripting",
+    },
+)
+def function_(call: Call, *words: bytes) -> Reply:
+    spend(call, _FUNCTION_STEPS * len(call.keyspace.scripts.functions))
+    return _FUNCTION.execute(call, words)
+
+
+def _compile(call: Call, source: bytes, taken: Iterable[bytes]) -> Library:
+    """Returns the library of a text, unless its name is taken."""
+    name = library_name(source)
+    if name in taken:
+        raise CommandError(f"Library '{shown(name)}' already exists")
+    compile_source(call, source, is_library=True)
+    host = ScriptHost(call, None, is_read_only=True)
+    try:
+        registered = call.keyspace.scripts.sandbox(call.level).inspect(source, host)
+    except CommandError as error:
+        raise host.cause_of(error) from None
+    finally:
+        call.steps += host.used_steps
+    if not registered:
+        raise CommandError("No functions registered")
+    functions = [Function(each.name, each.description, each.flags) for each in registered]
+    return Library(name, source, tuple(functions))
+
+
+def _too_many_arguments(subcommand: str) -> CommandError:
+    return CommandError(
+        f"unknown subcommand or wrong number of arguments for '{subcommand}'. Try FUNCTION HELP."
+    )
+
+
+def _check_size(call: Call, libraries: Iterable[Library]) -> None:
+    size = sum(library.size for library in libraries)
+    call.check_reply(size)
+    spend(call, size // _BYTES_PER_STEP)
+
+
+@_FUNCTION.define("LOAD [REPLACE] code", "Add a library, and return its name.")
+def load(call: Call, *words: bytes) -> Reply:
+    if call.keyspace.is_full:
+        raise out_of_memory()
+    *options, source = words
+    for option in options:
+        if option.upper() != b"REPLACE":
+            raise CommandError(f"Unknown option given: {shown(option)}")
+    store = call.keyspace.scripts
+    library = _compile(call, source, () if options else store.libraries)
+    store.set_libraries([*store.libraries.values(), library])
+    return library.name
+
+
+@_FUNCTION.define("DELETE library", "Remove a library.")
+def delete(call: Call, name: bytes) -> Reply:
+    store = call.keyspace.scripts
+    if name not in store.libraries:
+        raise CommandError("Library not found")
+    store.set_libraries(each for each in store.libraries.values() if each.name != name)
+    return OK
+
+
+@_FUNCTION.define("FLUSH [ASYNC | SYNC]", "Remove all libraries.")
+def flush(call: Call, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
+    if surplus:
+        raise _too_many_arguments("FLUSH")
+    if mode.upper() not in {b"ASYNC", b"SYNC"}:
+        raise CommandError("FUNCTION FLUSH only supports SYNC|ASYNC option")
+    call.keyspace.scripts.set_libraries(())
+    return OK
+
+
+@_FUNCTION.define("LIST [LIBRARYNAME pattern] [WITHCODE]", "Return libraries and their functions.")
+def list_(call: Call, *options: bytes) -> Reply:
+    pattern, has_code = None, False
+    rest = iter(options)
+    for option in rest:
+        if option.upper() == b"WITHCODE" and not has_code:
+            has_code = True
+        elif option.upper() != b"LIBRARYNAME" or pattern is not None:
+            raise CommandError(f"Unknown argument {shown(option)}")
+        elif (pattern := next(rest, None)) is None:
+            raise CommandError("library name argument was not given")
+    store, pattern = call.keyspace.scripts, b"*" if pattern is None else pattern.lower()
+    spend(call, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions))
+    found = [each for each in store.libraries.values() if glob_matches(pattern, each.name.lower())]
+    _check_size(call, found)
+    return [_describe(library, has_code=has_code) for library in found]
+
+
+def _describe(library: Library, *, has_code: bool) -> Reply:
+    functions: list[Reply] = [
+        {
+            "name": each.name,
+            "description": each.description,
+            "flags": Shaped(
+                Shape.SET, [SimpleString(flag) for flag in FLAGS if flag in each.flags]
+            ),
+        }
+        for each in library.functions
+    ]
+    code = {"library_code": library.source} if has_code else {}
+    return {"library_name": library.name, "engine": "LUA", "functions": functions, **code}
+
+
+@_FUNCTION.define("STATS", "Return the numbers of libraries and functions.")
+def stats(call: Call) -> Reply:
+    store = call.keyspace.scripts
+    counts = {"libraries_count": len(store.libraries), "functions_count": len(store.functions)}
+    return {"running_script": None, "engines": {"LUA": counts}}
+
+
+def _dump_head(body: bytes) -> bytes:
+    return _DUMP_MARK + crc32(body).to_bytes(4)
+
+
+@_FUNCTION.define("DUMP", "Return all libraries, for FUNCTION RESTORE of a Quorate.")
+def dump(call: Call) -> Reply:
+    libraries = call.keyspace.scripts.libraries.values()
+    _check_size(call, libraries)
+    body = msgspec.msgpack.encode([library.source for library in libraries])
+    return _dump_head(body) + body
+
+
+def _sources_in(payload: bytes) -> list[bytes]:
+    wrong = CommandError("DUMP payload version or checksum are wrong")
+    body = payload[_DUMP_HEAD_BYTES:]
+    if len(body) > 2 * MAX_LIBRARIES_BYTES or not payload.startswith(_dump_head(body)):
+        raise wrong
+    try:
+        return msgspec.msgpack.decode(body, type=list[bytes])
+    except msgspec.DecodeError:
+        raise wrong from None
+
+
+@_FUNCTION.define("RESTORE payload [APPEND | REPLACE | FLUSH]", "Add the libraries of a dump.")
+def restore(call: Call, payload: bytes, policy: bytes = b"APPEND", *surplus: bytes) -> Reply:
+    if call.keyspace.is_full:
+        raise out_of_memory()
+    if surplus:
+        raise _too_many_arguments("RESTORE")
+    store, policy = call.keyspace.scripts, policy.upper()
+    if policy not in {b"APPEND", b"REPLACE", b"FLUSH"}:
+        raise CommandError(
+            "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+        )
+    call.spend_from_level_7(len(payload) // _BYTES_PER_STEP)
+    new: dict[bytes, Library] = {}
+    for source in _sources_in(payload):
+        library = _compile(call, source, new)
+        if policy == b"APPEND" and library.name in store.libraries:
+            raise CommandError(f"Library {shown(library.name)} already exists")
+        new[library.name] = library
+    store.set_libraries((new if policy == b"FLUSH" else store.libraries | new).values())
+    return OK

@@ -1,0 +1,262 @@
+"""One run of a script as the data sees it: commands, permissions, budget and undo."""
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.kv.commands.constants import CONSTANTS
+from quorate.kv.commands.families import DATA_COMMANDS
+from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
+from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
+from quorate.kv.scripting.costs import factor_of, steps_of, steps_of_growth
+from quorate.kv.table.context import Call, Random
+from quorate.kv.table.definition import Command, Family
+from quorate.kv.table.syntax import parse_integer
+from quorate.kv.work import too_much_work
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.protocol.reply_size import reply_bytes
+from quorate.slices import pause_point
+
+MAX_KEY_BYTES: Final = 64 * 1024
+LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
+DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
+MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
+"""Between the least and this, a script may hold as much as `maxmemory`, if that is set."""
+_CALL_STEPS: Final = 20
+_UNDO_STEPS: Final = 20
+"""For a write, which also pays its own steps once more."""
+_CHECK_STEPS: Final = 10
+"""For each word of a call by a user with rules."""
+_NEXT_POSITION: Final = 2**32
+"""Each command of a script gets random numbers of its own."""
+
+_SERVER = Family("server")
+
+
+@_SERVER.command("TIME", "fast", "")
+def time(call: Call) -> Reply:
+    date_ms = call.keyspace.clock.date_of(call.time_ms)
+    return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
+
+
+_FORBIDDEN: Final = frozenset(
+    b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
+    b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
+    b"WATCH".split()
+)
+_CALLABLE: Final = {
+    name: command
+    for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
+    if name not in _FORBIDDEN
+}
+
+
+class ScriptHost:
+    """The `Host` of the sandbox.
+
+    Args:
+        call: of the command that runs the script.
+        flags: of the script; None if it has no shebang.
+        is_read_only: whether the name of that command ends with `_RO`.
+
+    Attributes:
+        steps: from level 7 on, those of the command or its transaction. At level 6, where a script
+            has a budget of its own, it begins above 0 if a transaction has less left than that.
+
+    Raises:
+        CommandError: the flags do not allow this run.
+    """
+
+    def __init__(self, call: Call, flags: tuple[str, ...] | None, *, is_read_only: bool) -> None:
+        spend(call, 1)
+        if call.counts_all_work:
+            self.steps, self.max_steps = call.steps, call.max_steps
+        else:
+            self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - call.max_steps)
+            self.max_steps = MAX_SCRIPT_STEPS
+        wanted = call.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
+        self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
+        self._first_steps = self.steps
+        self._call = call
+        self._place = call.index, call.position
+        self._database = call.keyspace.databases.index(call.database)
+        self._is_read_only = is_read_only
+        self._is_full = call.keyspace.is_full
+        self._grown: set[bytes] = set()
+        if flags is None:
+            return
+        self._is_read_only = "no-writes" in flags
+        if self._is_full and not self._is_read_only and "allow-oom" not in flags:
+            raise out_of_memory()
+        if is_read_only and not self._is_read_only:
+            raise CommandError("Can not execute a script with write flag using *_ro command.")
+        self._is_full = False
+
+    @property
+    def seed(self) -> int:
+        """For `math.random`: equal on every server, and another one for each run."""
+        return Random(*self._place).below(2**53)
+
+    @property
+    def used_steps(self) -> int:
+        return min(self.steps, self.max_steps) - self._first_steps
+
+    def cause_of(self, error: CommandError) -> CommandError:
+        """Returns the error of the ceiling if that is the limit which the sandbox has met."""
+        call = self._call
+        if call.counts_all_work and isinstance(error, LimitError) and self.steps > self.max_steps:
+            return too_much_work(call.level, call.keyspace.max_work_ms)
+        return error
+
+    def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
+        """Runs a script; `cost_key` names it in `ScriptNotes`.
+
+        Raises:
+            CommandError: it has reached a limit, and was undone.
+        """
+        call, keyspace = self._call, self._call.keyspace
+        steps, max_reply_bytes = call.steps, call.max_reply_bytes
+        call.is_scripted = True
+        call.max_reply_bytes = (
+            keyspace.max_reply_bytes if call.counts_all_work else LARGEST_VALUE_BYTES
+        )
+        keyspace.begin_recording()
+        try:
+            reply = script(self)
+            call.max_reply_bytes = max_reply_bytes
+            call.check_reply(reply_bytes(reply, counts_all=call.counts_all_work))
+        except CommandError as error:
+            keyspace.undo()
+            if not call.counts_all_work:
+                self.steps = MAX_SCRIPT_STEPS
+                if self._first_steps:
+                    raise no_steps_left() from None
+            cause = self.cause_of(error)
+            raise CommandError(f"the script was undone: {cause.text}", code=cause.code) from None
+        finally:
+            keyspace.end_recording()
+            keyspace.scripts.notes.add_run(cost_key, self.used_steps)
+            call.is_scripted, call.steps = False, steps + self.used_steps
+        return reply
+
+    # ------------------------------------------------------------------ for the sandbox
+
+    def call(self, words: list[bytes]) -> Reply:
+        """Executes `redis.call`."""
+        try:
+            return self._execute(self._admitted(words), words)
+        except NoRoomError as error:
+            raise LimitError(error.text, code=error.code) from None
+        except TooMuchWorkError:
+            self.steps = 2 * self.max_steps  # so the sandbox ends the script
+            return None
+        except CommandError as error:
+            return ErrorReply(error.code, error.text)
+
+    def may_call(self, words: list[bytes]) -> bool | None:
+        """Whether the user has the permissions for a call; None if there is no such command."""
+        command = self._find(words)
+        if command is None:
+            return False if words[0] in _FORBIDDEN else None
+        try:
+            self._check_permission(command, words)
+        except CommandError:
+            return False
+        return True
+
+    def log(self, level: int, text: bytes) -> None:
+        self._call.keyspace.scripts.notes.add_log_line(level, text)
+
+    def _find(self, words: list[bytes]) -> Command | None:
+        words[0] = words[0].upper()
+        command = _CALLABLE.get(words[0])
+        return command if command is not None and command.level <= self._call.level else None
+
+    def _check_permission(self, command: Command, words: list[bytes]) -> None:
+        check = self._call.check_permission
+        if check is not None:
+            self.steps += _CHECK_STEPS * len(words)
+            try:
+                check(command, words)
+            except CommandError as error:
+                raise CommandError(f"ACL failure in script: {error.text}") from None
+
+    def _admitted(self, words: list[bytes]) -> Command:
+        """Returns the command of a call, after the checks of Redis in their order."""
+        command = self._find(words)
+        if command is None:
+            if words[0] in _FORBIDDEN:
+                raise CommandError("This Redis command is not allowed from script")
+            raise CommandError("Unknown Redis command called from script")
+        try:
+            command.syntax.check_length(words)
+        except CommandError:
+            raise CommandError("Wrong number of args calling Redis command from script") from None
+        self._check_permission(command, words)
+        if command.is_write:
+            if self._is_read_only:
+                raise CommandError("Write commands are not allowed from read-only scripts.")
+            if self._is_full and "denyoom" in command.flags:
+                raise out_of_memory()
+            self._is_full = False  # a script that has begun to write may finish
+            if max(map(len, words)) > MAX_KEY_BYTES and any(
+                len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(words)
+            ):
+                raise CommandError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
+        return command
+
+    def _execute(self, command: Command, words: list[bytes]) -> Reply:
+        if command.name == "select":
+            number = parse_integer(words[1])
+            if not 0 <= number < DATABASES:
+                raise CommandError("DB index is out of range")
+            self._database = number
+        call = self._call
+        database = call.keyspace.databases[self._database]
+        call.database = database
+        call.position += _NEXT_POSITION
+        if call.counts_all_work:
+            reply = self._execute_counted(command, words)
+        else:
+            reply = self._execute_at_level_6(command, words)
+        if command.is_write:
+            call.check_memory(may_add_data="denyoom" in command.flags)
+        return reply
+
+    def _execute_counted(self, command: Command, words: list[bytes]) -> Reply:
+        call, first = self._call, self.steps
+        call.steps = first
+        try:
+            call.spend(_CALL_STEPS)
+            return command.execute(call, words)
+        finally:
+            self.steps = call.steps + (call.steps - first + _UNDO_STEPS if command.is_write else 0)
+
+    def _execute_at_level_6(self, command: Command, words: list[bytes]) -> Reply:
+        call, database = self._call, self._call.database
+        pause_point()
+        factor = factor_of(command)
+        # So `Call.spend` refuses what the script cannot pay.
+        first = call.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
+        call.steps = first
+        size = database.size
+        try:
+            call.spend(steps_of(command, words, database, self._grown))
+            return command.execute(call, words)
+        finally:
+            self.steps += factor * (call.steps - first) + steps_of_growth(database.size - size)
+
+
+def no_steps_left() -> CommandError:
+    """Returns the error for a script or library that a transaction of level 6 cannot pay for."""
+    return CommandError(
+        "too many scripts for one command or transaction, and nothing of this one took effect: "
+        "send fewer together"
+    )
+
+
+def spend(call: Call, steps: int) -> None:
+    """Counts work on the texts of scripts towards the command or its transaction."""
+    if not call.counts_all_work and call.steps + steps > call.max_steps:
+        raise no_steps_left()
+    call.spend(steps)

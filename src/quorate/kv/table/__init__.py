@@ -1,0 +1,1 @@
+"""How a command is defined: syntax, flags, permissions, and the context in which it runs."""

@@ -1,0 +1,174 @@
+"""What a command gets beside its arguments: its database, the time, and its limits."""
+
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from quorate.kv.data.collection import Collection
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.values import wrong_type
+from quorate.kv.errors import CommandError, NoRoomError
+from quorate.kv.table.syntax import Options
+from quorate.kv.work import LEVEL_5_MAX_STEPS, STEPS_PER_MS, WORK_LEVEL, too_much_work
+from quorate.slices import pause_point
+
+STEPS_PER_PAUSE: Final = 5_000
+_LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
+CollectionT = TypeVar("CollectionT", bound=Collection)
+_MASK = 2**64 - 1
+NO_OPTIONS: Final[Options] = {}
+
+
+class Random:
+    """Random numbers that are the same on every server (SplitMix64).
+
+    Args:
+        index: of the entry being applied.
+        position: of the command in the entry.
+    """
+
+    __slots__ = ("_state",)
+
+    def __init__(self, index: int, position: int) -> None:
+        self._state = index * 0x9FB21C651E98DF25 + position & _MASK
+
+    def below(self, limit: int) -> int:
+        """Returns a number from 0 to `limit - 1`."""
+        self._state = state = self._state + 0x9E3779B97F4A7C15 & _MASK
+        state = (state ^ state >> 30) * 0xBF58476D1CE4E5B9 & _MASK
+        state = (state ^ state >> 27) * 0x94D049BB133111EB & _MASK
+        return (state ^ state >> 31) * limit >> 64
+
+
+class Call:
+    """What a command gets beside its arguments; made once, and used for every command.
+
+    Args:
+        keyspace: all databases.
+        steps_per_pause: this much counted work lies between two pause points.
+
+    Attributes:
+        keyspace: all databases.
+        database: the one that the connection has chosen.
+        options: of the call.
+        time_ms: the present time of `Clock`, which converts it to and from the dates of clients.
+        index: of the entry being applied.
+        position: of the command in the entry; negative for reads.
+        max_reply_bytes: a reply must not be larger.
+        level: in force.
+        steps: how much work the command, or its transaction, has done.
+        is_scripted: whether a script has called the command.
+        check_permission: for scripts, `User.check` of the sender; None if it may do everything.
+    """
+
+    __slots__ = (
+        "_steps_per_pause",
+        "_steps_to_pause",
+        "check_permission",
+        "database",
+        "index",
+        "is_scripted",
+        "keyspace",
+        "level",
+        "max_reply_bytes",
+        "options",
+        "position",
+        "steps",
+        "time_ms",
+    )
+
+    def __init__(self, keyspace: Keyspace, steps_per_pause: int = STEPS_PER_PAUSE) -> None:
+        self.keyspace = keyspace
+        self.database = keyspace.databases[0]
+        self.options = NO_OPTIONS
+        self.time_ms = 0
+        self.index = 0
+        self.position = 0
+        self.max_reply_bytes = 0
+        self.level = 1
+        self.steps = 0
+        self._steps_per_pause = steps_per_pause
+        self._steps_to_pause = steps_per_pause
+        self.is_scripted = False
+        self.check_permission: Callable[..., None] | None = None
+
+    def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
+        """Returns the collection in a key; a new, empty one if the key does not exist.
+
+        Change it between `Database.prepare_change` and `Database.update`. Two calls for one key may
+        return one object or two.
+
+        Raises:
+            CommandError: the key holds another type, or the work would pass the ceiling.
+        """
+        value = self.database.get(key)
+        if value is None:
+            value = kind()
+        if not isinstance(value, kind):
+            raise wrong_type()
+        if self.level >= WORK_LEVEL:
+            self.spend(value.use_steps())
+        return value
+
+    @property
+    def counts_all_work(self) -> bool:
+        """Whether the rules of level 7 hold, with one ceiling in place of many limits."""
+        return self.level >= WORK_LEVEL
+
+    @property
+    def max_steps(self) -> int:
+        """The ceiling on `steps`."""
+        if self.level < WORK_LEVEL:
+            return LEVEL_5_MAX_STEPS
+        return self.keyspace.max_work_ms * STEPS_PER_MS
+
+    def spend(self, steps: int) -> None:
+        """Counts work before it is done and before anything has changed. It may pause.
+
+        Raises:
+            TooMuchWorkError: the work would pass the ceiling; see `work`.
+        """
+        if self.steps + steps > self.max_steps:
+            raise too_much_work(self.level, self.keyspace.max_work_ms)
+        self.steps += steps
+        self._steps_to_pause -= steps
+        if self._steps_to_pause < 0:
+            self._steps_to_pause = self._steps_per_pause
+            pause_point()
+
+    def spend_from_level_7(self, steps: int) -> None:
+        """Counts work that earlier levels do not count, as `spend` does."""
+        if self.level >= WORK_LEVEL:
+            self.spend(steps)
+
+    def check_growth(self, size: int) -> None:
+        """Refuses a command, before it changes anything, if this many bytes would not fit.
+
+        Earlier levels than 7 look at `maxmemory` only before a command.
+        """
+        if size > 0:
+            if self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
+                raise NoRoomError
+            self.keyspace.free_excess(size)
+
+    def check_memory(self, *, may_add_data: bool) -> None:
+        """To be called after each write of a script or transaction, which the error undoes.
+
+        Args:
+            may_add_data: whether the command has the flag `denyoom`. Others get more room, so that
+                a full cluster can remove data, although their records take memory too.
+        """
+        keyspace = self.keyspace
+        more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
+        if self.level >= WORK_LEVEL and not keyspace.has_room_for(-more_room):
+            raise NoRoomError
+        keyspace.free_excess()
+
+    def check_reply(self, length: int) -> None:
+        """Refuses a command if its reply would have this many bytes and that is too many."""
+        if length > self.max_reply_bytes:
+            limit = self.max_reply_bytes
+            raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")
+
+    def random(self) -> Random:
+        """Returns random numbers that are the same on every server; to be called once."""
+        return Random(self.index, self.position)

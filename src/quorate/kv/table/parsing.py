@@ -1,0 +1,112 @@
+"""Arguments that several families of commands share, with the errors of Redis."""
+
+from collections.abc import Sequence
+
+from quorate.kv.errors import CommandError
+from quorate.kv.table.access import READ, WRITE, UsedKeys
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.integers import MAX_INTEGER
+
+
+def syntax_error() -> CommandError:
+    """Returns the error for an unknown, misplaced or incomplete option."""
+    return CommandError("syntax error")
+
+
+def parse_at_least(argument: bytes, least: int, error: str) -> int:
+    """Returns an integer from `least` on. Any other argument is refused with the given text."""
+    try:
+        number = parse_integer(argument)
+    except CommandError:
+        raise CommandError(error) from None
+    if number < least:
+        raise CommandError(error)
+    return number
+
+
+def parse_count(argument: bytes) -> int:
+    """Returns how many members to pop, from 0 on."""
+    return parse_at_least(argument, 0, "value is out of range, must be positive")
+
+
+def parse_signed_count(argument: bytes) -> int:
+    """Returns an integer that has 64 bits with either sign."""
+    number = parse_integer(argument)
+    if number < -MAX_INTEGER:
+        raise CommandError(
+            f"value is out of range, value must between {-MAX_INTEGER} and {MAX_INTEGER}"
+        )
+    return number
+
+
+def parse_numkeys(argument: bytes) -> int:
+    """Returns how many keys follow, from 1 on."""
+    return parse_at_least(argument, 1, "numkeys should be greater than 0")
+
+
+def parse_either(argument: bytes, first: bytes, second: bytes) -> bool:
+    """Returns whether an argument is the first of two words in capitals; it has to be one."""
+    word = argument.upper()
+    if word not in {first, second}:
+        raise syntax_error()
+    return word == first
+
+
+def parse_multi_pop(
+    arguments: Sequence[bytes], first: bytes, second: bytes
+) -> tuple[Sequence[bytes], bool, int]:
+    """Parses `numkeys key [key ...] <first | second> [COUNT count]`, of `LMPOP` and `ZMPOP`.
+
+    Returns:
+        The keys, whether the first end was chosen, and the count.
+    """
+    end = 1 + parse_numkeys(arguments[0])
+    if end >= len(arguments):
+        raise syntax_error()
+    is_first = parse_either(arguments[end], first, second)
+    count, options = 1, arguments[end + 1 :]
+    if len(options) > 1 and options[0].upper() == b"COUNT":
+        count = parse_at_least(options[1], 1, "count should be greater than 0")
+        options = options[2:]
+    if options:
+        raise syntax_error()
+    return arguments[1:end], is_first, count
+
+
+def index_range(first: int, last: int, length: int) -> tuple[int, int]:
+    """Turns inclusive indices, negative from the end, into those of a slice; (0, 0) if empty."""
+    start = max(0, first + length) if first < 0 else first
+    stop = min(length, 1 + (last + length if last < 0 else last))
+    return (start, stop) if start < stop else (0, 0)
+
+
+# ---------------------------------------------------------------------- `keys` of a `Command`
+
+
+def keys_to_read(words: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME numkeys key [key ...]`, which are read."""
+    return _counted_keys(words, 1, READ)
+
+
+def keys_to_pop(words: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME numkeys key [key ...]`, which are read and changed."""
+    return _counted_keys(words, 1, READ | WRITE)
+
+
+def keys_to_store(words: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME destination numkeys key [key ...]`."""
+    return [(words[1], WRITE), *_counted_keys(words, 2, READ)]
+
+
+def keys_of_script(words: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME script numkeys [key ...]`. A name with `_RO` only reads them."""
+    return _counted_keys(words, 2, READ if words[0].upper().endswith(b"_RO") else READ | WRITE)
+
+
+def _counted_keys(words: list[bytes], position: int, rights: int) -> UsedKeys:
+    """Returns no keys for a wrong number: the command refuses that before it touches a key."""
+    try:
+        stop = position + 1 + parse_numkeys(words[position])
+    except CommandError:
+        return []
+    return [(key, rights) for key in words[position + 1 : stop]] if stop <= len(words) else []

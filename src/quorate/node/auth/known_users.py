@@ -1,0 +1,74 @@
+"""The users as one node knows them, and the password that it gives the administrator.
+
+A node that was started with a password never leaves the cluster open. While `default` needs no
+password, the node acts as if it had this one, and proposes to set it. Before level 4 it cannot
+propose that, so each node has only its own.
+"""
+
+from quorate.kv.acl.user_changes import SetAdmin, apply_change
+from quorate.kv.acl.users import FIRST_USERS, Users, hash_password
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Query
+from quorate.protocol.replies import Reply
+from quorate.replica.replica import Replica
+
+
+class KnownUsers:
+    """Follows the replicated users.
+
+    Args:
+        replica: has them.
+        saved: what the node knew before its start. It counts until the log is applied that far.
+        admin_password: see above.
+        resets_admin: whether `default` gets it in any case, with all permissions.
+
+    Attributes:
+        users: by which logins and commands about the node are checked; read-only.
+        admin_change: what the node has to propose, if anything; read-only.
+        has_admin_password: whether one was given.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        saved: Users | None = None,
+        admin_password: bytes | None = None,
+        *,
+        resets_admin: bool = False,
+    ) -> None:
+        self._replica = replica
+        self._replicated = saved or FIRST_USERS
+        self._saved_index = self._replicated.index
+        self._admin_hash = hash_password(admin_password or b"")
+        self.has_admin_password = admin_password is not None
+        self._resets_admin = resets_admin
+        self.admin_change: SetAdmin | None = None
+        self.users = self._replicated
+        self._add_admin()
+
+    def refresh(self) -> Users | None:
+        """Takes in the entries that were applied; returns the users to save, if they changed."""
+        state = self._replica.state
+        machine = state.machine
+        if not isinstance(machine, KeyValueMachine) or machine.users is self._replicated:
+            return None
+        if state.last_applied < self._saved_index:
+            return None
+        before, self._replicated = self._replicated, machine.users
+        self._add_admin()
+        return None if machine.users == before else machine.users
+
+    def mark_caught_up(self) -> None:
+        """Lets the replicated users count. After `quorate recover` the saved ones may be newer."""
+        self._saved_index = 0
+
+    def mark_admin_set(self) -> None:
+        """Notes that `admin_change` was executed."""
+        self._resets_admin = False
+        self._add_admin()
+
+    def _add_admin(self) -> None:
+        self.users, self.admin_change = self._replicated, None
+        if self.has_admin_password and (self._resets_admin or self.users.is_open):
+            change = self.admin_change = SetAdmin(self._admin_hash, self._resets_admin)
+            self.users, _ = apply_change(self.users, change)

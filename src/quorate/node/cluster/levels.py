@@ -1,0 +1,231 @@
+"""Which level the cluster has, and when it gets a later one.
+
+A level stands for everything that an entry of the log can mean (`wire.announcement`). Nodes that do
+not know the level in force are refused. So the operator raises the level of a cluster. A cluster
+that was never written to takes a later one by itself, if that keeps out no node that has served.
+
+A draft is for new clusters. One that has a released level gets it only if all members preview it.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from quorate.codec.batch import Submission, decode_batch
+from quorate.kv.errors import CommandError
+from quorate.kv.query import Query
+from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, Dates
+from quorate.protocol.replies import Reply
+from quorate.raft.configuration import NodeId
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.records import LevelChange
+from quorate.replica.replica import Replica
+from quorate.replica.replicated_state import check_level, decode_level
+from quorate.wire.announcement import Levels, describe_rules
+
+
+def has_writes(entry: Entry) -> bool:
+    """Whether an entry holds commands. Nodes open sessions before they have any."""
+    return entry.kind is EntryKind.DATA and any(
+        isinstance(operation, Submission) and operation.commands
+        for operation in decode_batch(entry.data)
+    )
+
+
+class ClusterLevel:
+    """Raises the level of a cluster.
+
+    Args:
+        replica: of this node.
+        levels: that this node knows.
+        log: with which it starts.
+        date_ms: what this machine's clock shows at `now`, in milliseconds since 1970.
+        now: microseconds of the monotonic clock.
+
+    Attributes:
+        levels: see above.
+        started_at: the `now` of the node's start.
+        dates: the clocks of the members.
+        is_latest: whether the latest of `levels` is in force, so that nothing changes any more.
+
+    Raises:
+        UnknownLevelError: the log sets another draft of a level that this node knows.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        levels: Levels,
+        *,
+        log: Sequence[Entry] = (),
+        date_ms: int,
+        now: int,
+    ) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self.levels = levels
+        self.is_latest = False
+        self.started_at = now
+        self.dates = Dates(replica)
+        self.dates.read(replica.raft.me, date_ms, now)
+        self._announced: dict[NodeId, Levels] = {replica.raft.me: levels}
+        self._was_written_to = False
+        self._last_change = (0, 1)  # index and level of the last entry that sets the level
+        self._last_seen = replica.raft.last_index
+        self._note_changes(log)
+        # Not only when the entry is applied: the other nodes refuse this one, so it may never be.
+        for change in [decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL]:
+            if change.level <= levels.highest:
+                check_level(change.level, change.draft, latest=levels.highest)
+
+    @property
+    def present(self) -> int:
+        """The level in force."""
+        return self._replica.state.level
+
+    @property
+    def offered(self) -> int:
+        """The latest level that this node offers; see `latest_of`."""
+        return self._offered_with(self.levels)
+
+    @property
+    def for_clients(self) -> int:
+        """The level by which commands are parsed.
+
+        A node that has just started has not applied its log yet, and must not refuse commands that
+        the cluster has. They wait, as all do, until it has caught up. A new cluster has no level
+        before its first leader has set it, with the second entry.
+        """
+        if self.is_latest:
+            return self.levels.highest
+        raft, replica = self._raft, self._replica
+        is_snapshot_unread = (
+            replica.state.last_applied == 0 < raft.snapshot.index and not replica.restored_bytes
+        )
+        is_new = raft.last_index <= 1 and not raft.is_leader
+        return self.levels.highest if is_new or is_snapshot_unread else self._coming
+
+    @property
+    def _coming(self) -> int:
+        """The level that is in force when this node has applied its log."""
+        replica, (index, level) = self._replica, self._last_change
+        return max(replica.coming_level, level if replica.state.last_applied < index else 1)
+
+    def date_ms(self, now: int) -> int:
+        """Returns the date by most clocks, or by that of this node if they do not agree."""
+        majority_date = self.dates.majority_date(now)
+        return self.dates.own_clock_ms(now) if majority_date is None else majority_date
+
+    def announced(self, node: NodeId, levels: Levels) -> None:
+        """Notes the levels that another server knows."""
+        self._announced[node] = levels
+
+    def latest_of(self, node: NodeId) -> int | None:
+        """Returns the latest level that a member offers; None if it was not heard yet.
+
+        That is a draft only if the member previews it, or the cluster has it already.
+        """
+        levels = self._announced.get(node)
+        return None if levels is None else self._offered_with(levels)
+
+    def _offered_with(self, levels: Levels) -> int:
+        return levels.highest if levels.highest <= self._coming else levels.offered
+
+    def begin_turn(self, now: int) -> None:
+        """Raises the level of a cluster that was never written to, and takes in new entries."""
+        if self.is_latest:
+            return
+        self.is_latest = self.present == self.levels.highest
+        raft = self._raft
+        if raft.is_leader and not self._was_written_to and self._coming < self._aim(self.levels):
+            self._raise_if_unused(now)
+        first_new = max(self._last_seen, raft.log_start.index) + 1
+        self._note_changes(map(raft.entry_at, range(first_new, raft.last_index + 1)))
+        self._last_seen = raft.last_index
+
+    def _note_changes(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            if entry.kind is EntryKind.LEVEL:
+                self._last_change = (entry.index, decode_level(entry.data).level)
+
+    def _aim(self, levels: Levels) -> int:
+        """Returns the latest level that a member of these levels lets an unused cluster take."""
+        shared = self.levels.latest_shared(levels)
+        return shared if self._coming == 1 else min(shared, levels.offered)
+
+    def _raise_if_unused(self, now: int) -> None:
+        raft = self._raft
+        level = self._level_without_consent()
+        if level <= self._coming:
+            return
+        log = map(raft.entry_at, range(raft.log_start.index + 1, raft.last_index + 1))
+        self._was_written_to = raft.log_start.index > 0 or any(map(has_writes, log))
+        if not self._was_written_to:
+            # Any clock will do, because no key has a time to live yet.
+            self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
+
+    def _level_without_consent(self) -> int:
+        """Returns the latest level that keeps out no node that has served.
+
+        When the first leader of a cluster begins, no node has served yet, and those that have not
+        connected by then do not count. Later, one that does not answer may be of an earlier
+        release, whatever it announced before.
+        """
+        raft = self._raft
+        begins = raft.commit_index == 0 and raft.entry_at(1).term == raft.current_term
+        if not begins and not all(
+            follower.is_in_touch and follower.match_index > 0
+            for follower in raft.followers.values()
+        ):
+            return 1
+        known = [self._announced.get(member.id) for member in raft.configuration.members]
+        return min(self._aim(levels) for levels in known if levels is not None)
+
+    def raise_to_latest(self, now: int, *, leader_address: str | None) -> bool:
+        """Raises the level of the cluster to the latest one that a member offers.
+
+        Args:
+            now: the present time.
+            leader_address: where clients reach the leader, if it is known.
+
+        Returns:
+            Whether there was anything to raise.
+
+        Raises:
+            CommandError: this node does not lead, a member does not offer that level or was not
+                heard, or the members' clocks differ.
+        """
+        if not self._raft.is_leader:
+            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
+        known = {
+            member.id: self.latest_of(member.id) or 0 for member in self._raft.configuration.members
+        }
+        latest = max(known.values())
+        if latest <= self.present:
+            return False
+        self._check_all_offer(latest, known)
+        date_ms = self.dates.majority_date(now)
+        if date_ms is None:
+            raise CommandError(CLOCKS_DIFFER)
+        self._replica.set_level(LevelChange(latest, date_ms), now)
+        return True
+
+    def _check_all_offer(self, level: int, offered: Mapping[NodeId, int]) -> None:
+        draft = self.levels.draft_of(level)
+        behind = ", ".join(str(node) for node, latest in offered.items() if latest < level)
+        if behind and draft:
+            raise CommandError(
+                f"member {behind} does not offer level {level}, which is a draft, or was not heard "
+                "since this node started: start all members with this release and "
+                "--preview-level, or all without that option"
+            )
+        if behind:
+            raise CommandError(
+                f"member {behind} does not know level {level} yet, or was not heard since this "
+                "node started: install the latest release there first"
+            )
+        for node in offered:
+            its_draft = self._announced[node].draft_of(level)
+            if its_draft != draft:
+                raise CommandError(
+                    f"member {node} knows {describe_rules(level, its_draft)} and the leader "
+                    f"{describe_rules(level, draft)}: install one release on all members first"
+                )

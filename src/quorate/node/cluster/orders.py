@@ -1,0 +1,71 @@
+"""Stamps, by which an operator's order that arrives late does nothing.
+
+A network can deliver an order long after its sender has repeated it, or has ended. So the leader's
+status has a stamp, and the sender returns that with the order. The leader executes the order only
+in the state that the sender has seen: in the same term, with the same members, and soon afterwards.
+
+An order without a stamp is executed whenever it arrives, as earlier releases expect.
+"""
+
+from quorate.kv.errors import CommandError
+from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus
+from quorate.raft.server_state import ServerState
+
+STAMP_LIFE_US = 10_000_000
+TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
+"""Error codes after which the order may be accepted a moment later, with a new stamp."""
+
+
+def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
+    """Returns the last words of an order to this leader; none if its release does not know them.
+
+    Args:
+        leader: the status on which the order was decided.
+        member: the member that the order is about.
+    """
+    if not leader.order_stamp:
+        return []
+    data = ["DATA", member.data_id] if member is not None and member.data_id else []
+    return [*data, "STAMP", leader.order_stamp]
+
+
+class OrderStamps:
+    """Issues and checks the stamps of one node."""
+
+    def __init__(self, raft: ServerState, info: NodeInfo) -> None:
+        self._raft = raft
+        self._info = info
+
+    def issue(self) -> str:
+        """Returns a stamp; an empty one if this node does not lead."""
+        return f"{self._state}/{self._info.read_monotonic_us()}" if self._raft.is_leader else ""
+
+    def checked(self, words: list[bytes]) -> list[bytes]:
+        """Returns an order without its stamp.
+
+        Raises:
+            CommandError: this node leads, and the stamp is not valid any more.
+        """
+        if len(words) < 4 or words[-2].upper() != b"STAMP":
+            return words
+        if self._raft.is_leader:  # else the order itself is refused, with the leader's address
+            self._check(words[-1])
+        return words[:-2]
+
+    def _check(self, stamp: bytes) -> None:
+        state, _, issued = stamp.rpartition(b"/")
+        if not issued.isdigit() or len(issued) > 20:
+            raise CommandError("bad stamp: take order_stamp from the leader's QUORATE.STATUS")
+        # One process leads a term, so with an equal state the time is of this process's clock.
+        if state != self._state.encode():
+            reason = "the leader or the members have changed since the order was given"
+        elif self._info.read_monotonic_us() - int(issued) > STAMP_LIFE_US:
+            reason = f"the order was given more than {STAMP_LIFE_US // 1_000_000} s ago"
+        else:
+            return
+        raise CommandError(f"not executed: {reason}", code="OUTDATED")
+
+    @property
+    def _state(self) -> str:
+        """The data id keeps an order from another cluster at the same address."""
+        return f"{self._info.data_id}/{self._raft.current_term}/{self._raft.membership.index}"

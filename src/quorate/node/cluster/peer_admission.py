@@ -1,0 +1,618 @@
+"""Decides which servers this one talks to, and where it connects to them. It does no I/O.
+
+There is one link for each direction of each pair of servers: a server sends on the links that it
+opened and receives on those that the other server opened. A hello arrives, a link is lost, the
+members change: each call here takes one such event and queues decisions, which `take_decisions`
+returns in the order in which they are to be carried out.
+
+This server connects to the members, and to every server that has connected to it: one that is no
+member by this server's list may be one by a newer list. Each server is called at the address that
+it announces itself, until the members' list changes that address. If that fails, the other known
+addresses are tried: the one that it announced on its present link, and the one that the operator
+gave. So a server whose address has changed only has to connect to the others.
+
+Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`. With TLS,
+`why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
+go to `Founding`, which chooses the origin that this server announces.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Generic
+
+import msgspec
+
+from quorate.codec.origin import IDENTITY_LEVEL
+from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.peer_decisions import (
+    AbortLink,
+    AcceptLink,
+    CloseLink,
+    Decision,
+    DismissPeer,
+    LinkDown,
+    LinkT,
+    LinkUp,
+    RefuseLink,
+    RememberOrigin,
+    RememberPeer,
+    RetryNow,
+    StartConnecting,
+    StopConnecting,
+)
+from quorate.protocol.addresses import parse_address
+from quorate.raft.configuration import Membership, NodeId
+from quorate.raft.ready import Acknowledged
+from quorate.wire.peer_certificate import Certificate, why_unproven
+from quorate.wire.peer_hello import (
+    Hello,
+    Refusal,
+    is_outdated,
+    member_since,
+    refuse_reason,
+    was_removed,
+)
+
+MAX_PENDING_HANDSHAKES = 16
+"""Incoming links without a hello yet. One more, and the oldest of them is closed.
+
+Not the newest: a server sends its hello as soon as it is connected, so the oldest is most likely no
+server, and many such connections must not keep servers out.
+"""
+MAX_NON_MEMBER_PEERS = 16
+"""Accepted servers that are no members by this server's list.
+
+One more, and the first of them is disconnected and forgotten. A server that this list only lacks
+yet connects again, and is a member soon.
+"""
+COPY_CERTAIN_AFTER_US = 10_000_000
+"""Two processes with one data directory that are both seen for this long are no restart.
+
+A restart is over sooner: the links of a machine that has failed end within 5 s.
+"""
+
+
+@dataclass(slots=True)
+class _Link:
+    """An accepted link.
+
+    Attributes:
+        hello: of the other server.
+        is_dismissed: one of the two servers has told the other that it was removed.
+    """
+
+    hello: Hello
+    is_dismissed: bool = False
+
+
+@dataclass(slots=True)
+class _SecondProcess:
+    """A process that connected while another one was connected as the same server."""
+
+    life: str
+    seen_at: int
+    is_copy: bool = False
+
+
+@dataclass(slots=True)
+class _Peer(Generic[LinkT]):
+    """What is known of another server.
+
+    Attributes:
+        address: where it listens, by the members' list or by its own hello, whichever is newer.
+        hello: the latest that was accepted.
+        second: the process that was last seen beside the one of `hello`.
+        incoming: the present link on which it sends.
+        outgoing: the present link on which this server sends.
+        keeps_connecting: this server connects to it whenever there is no outgoing link.
+        attempted_address: where the present attempt to connect goes.
+        failed_attempts: counted since `StartConnecting`.
+    """
+
+    address: str = ""
+    hello: Hello | None = None
+    second: _SecondProcess | None = None
+    incoming: LinkT | None = None
+    outgoing: LinkT | None = None
+    keeps_connecting: bool = False
+    attempted_address: str = ""
+    failed_attempts: int = 0
+
+
+class PeerAdmission(Generic[LinkT]):
+    """Decides about all links of one process.
+
+    Args:
+        hello: of this server; `to` and `member_since` are filled in.
+        membership: the members, as this server knows them.
+        data_ids: the data directories of other servers, as they were remembered.
+        given_addresses: where other servers may listen, by the operator. If many have moved while
+            none ran, no server can tell the others.
+        founding: of this server's node. Without it, the server is like one of an earlier release.
+    """
+
+    def __init__(
+        self,
+        hello: Hello,
+        membership: Membership,
+        *,
+        data_ids: Mapping[NodeId, str],
+        given_addresses: Mapping[NodeId, str] | None = None,
+        founding: Founding | None = None,
+    ) -> None:
+        self._founding = founding
+        self._hello = (
+            hello if founding is None else msgspec.structs.replace(hello, origin=founding.origin)
+        )
+        self._membership = membership
+        self._data_ids = dict(data_ids)
+        self._given_addresses = given_addresses or {}
+        self._reported_addresses: Mapping[NodeId, str] = {}
+        self._reported_index = 0
+        self._peers: dict[NodeId, _Peer[LinkT]] = {}
+        self._links: dict[LinkT, _Link] = {}
+        self._pending: dict[LinkT, None] = {}  # incoming, without a hello; the oldest first
+        self._decisions: list[Decision[LinkT]] = []
+
+    def take_decisions(self) -> list[Decision[LinkT]]:
+        """Returns what to do now, in this order."""
+        decisions, self._decisions = self._decisions, []
+        return decisions
+
+    def hello_to(self, peer: NodeId | None, *, date_ms: int = 0) -> Hello:
+        """Returns this server's hello to a peer; `peer` is None on an incoming link."""
+        since = member_since(self._hello.data_id, self._hello.sender, self._membership)
+        has_data = None if self._founding is None else self._founding.has_data
+        return msgspec.structs.replace(
+            self._hello, to=peer, member_since=since, date_ms=date_ms, has_data=has_data
+        )
+
+    def listens_to(self, peer: NodeId) -> bool:
+        """Tells whether a server's messages count: not while it has agreed to another founding."""
+        link = self.incoming(peer)
+        if link is None or self._founding is None:
+            return True
+        return not self._founding.is_foreign(self._links[link].hello)
+
+    def incoming(self, peer: NodeId) -> LinkT | None:
+        """Returns the present link on which a server sends."""
+        known = self._peers.get(peer)
+        return None if known is None else known.incoming
+
+    def outgoing(self, peer: NodeId) -> LinkT | None:
+        """Returns the present link on which a server is sent to."""
+        known = self._peers.get(peer)
+        return None if known is None else known.outgoing
+
+    def link_for_messages(self, peer: NodeId) -> LinkT | None:
+        """Returns the outgoing link, unless that server has yet to be let in (`founding`)."""
+        link = self.outgoing(peer)
+        if link is None:
+            return None
+        hello = self._links[link].hello
+        if hello.has_data is not False or not self._is_omitted(hello):
+            return link
+        committed = self._membership.committed
+        member = None if committed is None else committed.member(peer)
+        return link if member is not None and member.data_id == hello.data_id else None
+
+    def _is_omitted(self, hello: Hello) -> bool:
+        """Tells whether a server was started as a first member, and the founding omits it."""
+        founders = self._hello.origin.founders
+        return (
+            bool(founders) and not hello.has_joined and founders.get(hello.sender) != hello.data_id
+        )
+
+    # ------------------------------------------------------------------ members
+
+    def start(self, now: int = 0) -> None:
+        """Connects to the members."""
+        self._review_founding(now)
+        self._remember_founders()
+        for member in self._membership.configuration.members:
+            self._peer(member.id).address = member.peer_address
+            self._start_connecting(member.id)
+
+    def members_changed(self, membership: Membership, now: int) -> None:
+        """Applies the members' list, which is new or has become known to be committed.
+
+        Args:
+            membership: the members.
+            now: microseconds of a monotonic clock, here and below.
+        """
+        before = self._membership.configuration
+        self._membership = membership
+        for member in membership.configuration.members:
+            known = before.member(member.id)
+            if known is None or member.peer_address != known.peer_address:
+                self._peer(member.id).address = member.peer_address
+            self._start_connecting(member.id)
+        for node in list(self._peers):
+            self._stop_connecting_to_non_member(node)
+        for peer in self._peers.values():
+            if peer.hello is not None:
+                self._remember(peer.hello)
+        peers = self._peers.values()
+        for link in [*(peer.incoming for peer in peers), *(peer.outgoing for peer in peers)]:
+            if link is not None:
+                self._judge_again(link, now)
+
+    def level_raised(self, level: int, now: int) -> None:
+        """Refuses servers that do not know this level from now on, and ends their links."""
+        levels = msgspec.structs.replace(self._hello.levels, lowest=level)
+        self._hello = msgspec.structs.replace(self._hello, levels=levels)
+        if self._founding is not None:
+            self._founding.level_raised(level)
+            self._store_origin()  # the links stay: the others compute the same identity
+            if level >= IDENTITY_LEVEL and not self._hello.origin.identity:
+                self._decisions += map(CloseLink, self._links)  # new hellos tell it
+        self.members_changed(self._membership, now)
+
+    def _judge_again(self, link: LinkT, now: int) -> None:
+        """Ends the link if its server would be refused now."""
+        known = self._links[link]
+        node = known.hello.sender
+        # What that server has acknowledged was compared with its hello when it connected.
+        refusal = self._refusal(self.hello_to(None), known.hello, now, acknowledged=None)
+        if refusal is None:
+            return
+        if not refusal.was_removed:
+            self._decisions.append(AbortLink(link, refusal.reason))
+        elif self._peers[node].incoming == link:
+            if not known.is_dismissed:
+                known.is_dismissed = True
+                self._decisions.append(DismissPeer(link, refusal.reason))
+        elif self._is_member(node):
+            # It still gets answers on an outgoing link, unless its number has another server now.
+            self._decisions.append(AbortLink(link, refusal.reason))
+
+    def dismissal_ended(self, link: LinkT, peer: NodeId) -> None:
+        """Ends the links with a server that was dismissed a moment ago."""
+        known = self._links.get(link)
+        if known is None:
+            self._stop_connecting_to_non_member(peer)
+        else:
+            known.is_dismissed = False
+            self._decisions.append(CloseLink(link))
+
+    def _is_member(self, node: NodeId) -> bool:
+        return self._membership.configuration.member(node) is not None
+
+    def _peer(self, node: NodeId) -> _Peer[LinkT]:
+        return self._peers.setdefault(node, _Peer())
+
+    # ------------------------------------------------------------------ the founding
+
+    def review_founding(self, now: int, *, has_waited: bool) -> None:
+        """Lets an empty node decide again; with `has_waited`, a majority may found the cluster."""
+        assert self._founding is not None
+        self._founding.set_has_waited(has_waited=has_waited)
+        self._review_founding(now)
+
+    def refused_by_data(self, peer: NodeId, now: int) -> None:
+        """Handles the refusal of a server with data, to which this one has connected."""
+        if self._founding is not None:
+            self._founding.refused_by_data(peer)
+            self._review_founding(now)
+
+    def log_begun(self) -> None:
+        """Tells the servers that must know it, by new links, that this one has data now."""
+        self._remember_founders()
+        for link, known in self._links.items():
+            if self._must_learn_of_data(known.hello):
+                self._decisions.append(CloseLink(link))
+
+    def _remember_founders(self) -> None:
+        """Lets a leader put the founders' directories in the members' list without a link."""
+        if self._founding is None or self._hello.has_joined:
+            return
+        for node, data_id in self._founding.final_origin.founders.items():
+            if node != self._hello.sender and self._data_ids.get(node) != data_id:
+                self._data_ids[node] = data_id
+                self._decisions.append(RememberPeer(node, data_id))
+
+    def _must_learn_of_data(self, theirs: Hello) -> bool:
+        """Tells whether a server would refuse this one with data, or sends it nothing without."""
+        if theirs.has_data is None:
+            return False
+        return theirs.origin != self._hello.origin or self._is_omitted(self._hello)
+
+    def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
+        """Passes a hello to the founding, unless it has reached the wrong server."""
+        is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
+        is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
+        if self._founding is not None and is_meant and is_peer:
+            self._founding.greeted(theirs, now)
+            self._review_founding(now)
+
+    def _review_founding(self, now: int) -> None:
+        if self._founding is None:
+            return
+        self._founding.review({known.hello.sender for known in self._links.values()}, now)
+        if self._store_origin():
+            self._decisions += map(CloseLink, self._links)
+
+    def _store_origin(self) -> bool:
+        """Has the origin stored, and announces it from now on; returns whether it has changed."""
+        assert self._founding is not None
+        origin = self._founding.origin
+        if origin == self._hello.origin:
+            return False
+        self._hello = msgspec.structs.replace(self._hello, origin=origin)
+        self._decisions.append(RememberOrigin(origin))
+        for node, data_id in origin.founders.items():
+            peer = self._peers.get(node)
+            if peer is not None and peer.hello is not None and peer.hello.data_id != data_id:
+                peer.hello = None  # of another founding, so it says nothing about this one
+        return True
+
+    def _is_out_of_date(self, mine: Hello, theirs: Hello) -> bool:
+        """Tells whether this server's hello on a new link would mislead the other server."""
+        if self._founding is None:
+            return False
+        has_got_data = self._founding.has_data and not mine.has_data
+        return mine.origin != self._hello.origin or (
+            has_got_data and self._must_learn_of_data(theirs)
+        )
+
+    # ------------------------------------------------------------------ links
+
+    def incoming_opened(self, link: LinkT) -> None:
+        """Handles a link that another server, or any other program, has opened."""
+        self._pending[link] = None
+        if len(self._pending) > MAX_PENDING_HANDSHAKES:
+            oldest = next(iter(self._pending))
+            del self._pending[oldest]
+            reason = f"{MAX_PENDING_HANDSHAKES} later callers have not said who they are"
+            self._decisions.append(AbortLink(oldest, reason))
+
+    def hello_received(
+        self,
+        link: LinkT,
+        mine: Hello,
+        theirs: Hello,
+        now: int,
+        *,
+        acknowledged: Acknowledged | None,
+    ) -> None:
+        """Accepts or refuses the server at the other end of a new link.
+
+        Args:
+            link: the link.
+            mine: this server's hello on it; `mine.to` is None if the other server opened it.
+            theirs: the other server's hello.
+            now: in microseconds.
+            acknowledged: what that server has acknowledged to this one, if this one leads.
+        """
+        self._note_hello(mine, theirs, now)
+        refusal = self._refusal(self.hello_to(mine.to), theirs, now, acknowledged)
+        if refusal is not None:
+            self._decisions.append(RefuseLink(link, refusal))
+            return
+        if self._founding is not None and mine.to is not None:
+            self._founding.accepted_by(theirs)
+            self._review_founding(now)
+        if self._is_out_of_date(mine, theirs):
+            self._decisions.append(CloseLink(link))
+            return
+        self._links[link] = _Link(theirs)
+        peer = self._peers.pop(theirs.sender, None) or _Peer()
+        self._peers[theirs.sender] = peer  # the latest accepted is the last to be forgotten
+        peer.hello = theirs
+        if _is_reachable(theirs.peer_address):
+            peer.address = theirs.peer_address
+        self._remember(theirs)
+        self._forget_non_members()
+        if mine.to is None:
+            self._pending.pop(link, None)
+            self._replace_links(link, theirs, peer)
+            self._decisions.append(AcceptLink(link))
+        else:
+            peer.outgoing = link
+            peer.attempted_address = ""
+            self._decisions += [AcceptLink(link), LinkUp(theirs.sender, theirs)]
+
+    def _replace_links(self, link: LinkT, theirs: Hello, peer: _Peer[LinkT]) -> None:
+        """Makes an incoming link the present one, and connects to that server if need be."""
+        node = theirs.sender
+        if peer.incoming is not None:
+            self._decisions.append(CloseLink(peer.incoming))
+        peer.incoming = link
+        if peer.outgoing is not None:
+            former = self._links[peer.outgoing].hello
+            if (former.data_id, former.life) != (theirs.data_id, theirs.life):
+                # The machine of the earlier process may be gone, and the link with it.
+                reason = f"node {node} was started anew"
+                self._decisions.append(AbortLink(peer.outgoing, reason))
+        if peer.attempted_address not in ("", peer.address):
+            peer.keeps_connecting = False  # the attempt goes to an address that is out of date
+        if not peer.keeps_connecting:
+            self._start_connecting(node)
+        elif peer.outgoing is None:
+            self._decisions.append(RetryNow(node))
+
+    def removal_reported(self, link: LinkT) -> None:
+        """Handles a refusal of the other server because this one was removed from the cluster.
+
+        Answers may still come on the link that the other server opened. So the end of this one is
+        no `LinkDown`.
+        """
+        known = self._links.get(link)
+        if known is not None and self.outgoing(known.hello.sender) == link:
+            known.is_dismissed = True
+
+    def link_lost(self, link: LinkT) -> None:
+        """Handles the end of a link."""
+        self._pending.pop(link, None)
+        lost = self._links.pop(link, None)
+        peer = None if lost is None else self._peers.get(lost.hello.sender)
+        if lost is None or peer is None:
+            return
+        node = lost.hello.sender
+        if peer.outgoing == link:
+            peer.outgoing = None
+            if not lost.is_dismissed:
+                self._decisions.append(LinkDown(node))
+        elif peer.incoming == link:
+            peer.incoming = None
+            self._decisions.append(LinkDown(node))
+            if not lost.is_dismissed:
+                self._stop_connecting_to_non_member(node)
+
+    # ------------------------------------------------------------------ connecting
+
+    def next_address(self, peer: NodeId) -> str:
+        """Chooses the address for the next attempt to connect; empty if none is known."""
+        known = self._peers[peer]
+        addresses = self._addresses(peer)
+        turn = known.failed_attempts % max(1, len(addresses))
+        known.attempted_address = addresses[turn] if addresses else ""
+        return known.attempted_address
+
+    def attempt_failed(self, peer: NodeId) -> bool:
+        """Handles the failure of the attempt.
+
+        Returns:
+            Whether it went to the first of the known addresses, where the server should be.
+        """
+        known = self._peers[peer]
+        address, known.attempted_address = known.attempted_address, ""
+        known.failed_attempts += 1
+        return [address] == self._addresses(peer)[:1]
+
+    def _addresses(self, node: NodeId) -> list[str]:
+        """Where a server may listen, the likeliest address first."""
+        peer = self._peers[node]
+        hello = None if peer.incoming is None else self._links[peer.incoming].hello
+        announced = "" if hello is None else hello.peer_address
+        addresses = (
+            peer.address,
+            announced if _is_reachable(announced) else "",
+            self._given_addresses.get(node, ""),
+        )
+        return [address for address in dict.fromkeys(addresses) if address]
+
+    def _start_connecting(self, node: NodeId) -> None:
+        peer = self._peers[node]
+        has_address = bool(peer.address) or self._is_member(node)
+        if node != self._hello.sender and not peer.keeps_connecting and has_address:
+            peer.keeps_connecting = True
+            peer.attempted_address, peer.failed_attempts = "", 0
+            self._decisions.append(StartConnecting(node))
+
+    def _stop_connecting_to_non_member(self, node: NodeId) -> None:
+        """Stops connecting to a server that is no member and has no link to this one either."""
+        peer = self._peers.get(node)
+        if peer is None or peer.incoming is not None or self._is_member(node):
+            return
+        if peer.keeps_connecting:
+            peer.keeps_connecting = False
+            peer.attempted_address = peer.address = ""
+            self._decisions.append(StopConnecting(node))
+        if peer.hello is None:
+            del self._peers[node]
+
+    # ------------------------------------------------------------------ identities
+
+    def members_reported(self, addresses: Mapping[NodeId, str], index: int) -> None:
+        """Notes the peer addresses in a trusted server's list, and the index of that list."""
+        if index >= self._reported_index:
+            self._reported_addresses, self._reported_index = addresses, index
+
+    def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
+        """Returns why a certificate does not prove a node; None if it does."""
+        member = self._membership.configuration.member(node)
+        is_report_current = self._reported_index >= self._membership.index
+        addresses = (
+            "" if member is None else member.peer_address,
+            self._given_addresses.get(node, ""),
+            self._reported_addresses.get(node, "") if is_report_current else "",
+        )
+        hosts = {parse_address(address).host for address in addresses if _is_reachable(address)}
+        return why_unproven(certificate, self._hello.cluster_id, node, sorted(hosts))
+
+    def _refusal(
+        self, mine: Hello, theirs: Hello, now: int, acknowledged: Acknowledged | None
+    ) -> Refusal | None:
+        peer = self._peers.get(theirs.sender)
+        previous = None if peer is None else peer.hello
+        remembered = mine.origin.founders.get(theirs.sender) or self._data_ids.get(theirs.sender)
+        reason = refuse_reason(
+            mine,
+            theirs,
+            membership=self._membership,
+            remembered_data_id=remembered,
+            previous=previous,
+            is_second=peer is not None and self._is_second(theirs, peer, now),
+            acknowledged=acknowledged,
+        )
+        if reason is None:
+            return None
+        return Refusal(
+            reason,
+            # `quorate recover` makes a new cluster. It has not removed the old cluster's members.
+            was_removed=theirs.cluster_id == self._hello.cluster_id
+            and was_removed(theirs, self._membership),
+            is_outdated=is_outdated(theirs, previous, acknowledged),
+            has_data=mine.shows_data,
+        )
+
+    def _is_second(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:
+        """Tells whether a process runs beside the one that was accepted before it.
+
+        It may run on a copy of the data directory, or be a restart while the loss of the earlier
+        process's links has not been noticed yet. After `COPY_CERTAIN_AFTER_US` it is a copy, and
+        stays one when the earlier process has ended.
+        """
+        previous = peer.hello
+        if previous is None or theirs.data_id != previous.data_id or theirs.life == previous.life:
+            return False
+        second = peer.second
+        if second is None or second.life != theirs.life:
+            second = _SecondProcess(theirs.life, now)
+        links = (peer.incoming, peer.outgoing)
+        if any(self._links[link].hello.life == previous.life for link in links if link is not None):
+            peer.second = second
+            second.is_copy = now - second.seen_at > COPY_CERTAIN_AFTER_US
+            return True
+        return second.is_copy
+
+    def _remember(self, theirs: Hello) -> None:
+        """Has the data directory remembered of a member that the cluster was started with.
+
+        One that has joined later is known by the members' list or not at all. It may have the
+        number of one that the cluster was started with, and must not be taken for that one.
+        """
+        node, data_id = theirs.sender, theirs.data_id
+        if theirs.has_joined or not self._is_member(node) or self._data_ids.get(node) == data_id:
+            return
+        self._data_ids[node] = data_id
+        self._decisions.append(RememberPeer(node, data_id))
+
+    def _forget_non_members(self) -> None:
+        """Keeps to `MAX_NON_MEMBER_PEERS`: any program can claim to be some server."""
+        accepted = [
+            node
+            for node, peer in self._peers.items()
+            if peer.hello is not None and not self._is_member(node)
+        ]
+        for node in accepted[:-MAX_NON_MEMBER_PEERS]:
+            peer = self._peers.pop(node)
+            if peer.keeps_connecting:
+                self._decisions.append(StopConnecting(node))
+            reason = f"{MAX_NON_MEMBER_PEERS} later callers are no members either"
+            for link in (peer.incoming, peer.outgoing):
+                if link is not None:
+                    self._decisions += [AbortLink(link, reason), LinkDown(node)]
+
+
+def _is_reachable(text: str) -> bool:
+    """Tells whether another server can connect to an announced address.
+
+    One that stands for all addresses of a machine, such as 0.0.0.0, does not: a server that
+    connected to it would reach itself.
+    """
+    try:
+        return not parse_address(text).is_wildcard
+    except ValueError:
+        return False

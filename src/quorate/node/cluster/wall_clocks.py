@@ -1,0 +1,212 @@
+"""The members' clocks, the cluster's date, and the correction of that date.
+
+Keys expire by cluster time, which no wall clock can move. Only three things need the clocks: a new
+level, from which on keys have dates; the end of an outage, in which cluster time stood still; and
+an operator's correction. Then the leader takes the date on which a majority of the clocks agrees.
+One clock that is wrong changes nothing.
+"""
+
+from typing import NamedTuple
+
+from quorate.kv.errors import CommandError
+from quorate.kv.query import Query
+from quorate.protocol.replies import Reply
+from quorate.protocol.status import ClockStatus
+from quorate.raft.clock import MAX_SILENCE_US
+from quorate.raft.configuration import NodeId
+from quorate.replica.calendar import CORRECTION_LEVEL, Calendar
+from quorate.replica.replica import Replica
+from quorate.wire.announcement import CLOCKS
+from quorate.wire.clock_message import ClockAnswer
+from quorate.wire.peer_hello import Hello
+
+AGREEMENT_MS = 2_000
+"""Clocks that differ by no more agree."""
+MAX_ROUND_TRIP_US = 1_000_000
+"""An answer that took longer says too little about a clock."""
+_JITTER_MS = 20
+"""A reading replaces the last one only if they differ by more, so that `TIME` does not wobble."""
+
+CLOCKS_DIFFER = (
+    "the clocks of the members differ by more than 2 s: set them first, and restart the nodes that "
+    "had a wrong one"
+)
+
+
+def agreed_clock(clocks_ms: list[int], *, majority: int) -> int | None:
+    """Returns the middle one of the `majority` closest clocks; None if these do not agree."""
+    clocks = sorted(clocks_ms)
+    groups = [clocks[first : first + majority] for first in range(len(clocks) - majority + 1)]
+    closest = min(groups, key=lambda group: group[-1] - group[0], default=None)
+    if closest is None or closest[-1] - closest[0] > AGREEMENT_MS:
+        return None
+    return closest[majority // 2]
+
+
+class _DateReading(NamedTuple):
+    """The cluster's date minus the monotonic clock. It holds until `calendar` is replaced."""
+
+    at_zero_ms: int
+    read_at: int
+    calendar: Calendar
+
+
+class Dates:
+    """Keeps each clock as its difference from the monotonic clock of this server.
+
+    If this server's own clock jumps, it was set, or the machine was suspended and its monotonic
+    clock has stood still. In the second case all earlier readings are behind, so the status leaves
+    them out until they are repeated.
+
+    Args:
+        replica: of this node. It learns the date on which a majority agrees.
+    """
+
+    def __init__(self, replica: Replica[Query, Reply]) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._at_zero_ms: dict[NodeId, int] = {}
+        self._read_at: dict[NodeId, int] = {}
+        self._jumped_at = 0
+        self._earlier_releases: set[NodeId] = set()
+        self._date: _DateReading | None = None
+
+    # ------------------------------------------------------------------ clocks
+
+    def announced(self, hello: Hello, now: int) -> None:
+        """Takes in the clock of a server that connects, and whether it can be asked again."""
+        self.read(hello.sender, hello.date_ms, now)
+        if CLOCKS in hello.features:
+            self._earlier_releases.discard(hello.sender)
+        else:
+            self._earlier_releases.add(hello.sender)
+
+    def read(self, node: NodeId, clock_ms: int, now: int) -> None:
+        """Notes what the clock of a server shows, in milliseconds since 1970."""
+        if not clock_ms:
+            return
+        at_zero_ms = clock_ms - now // 1000
+        change_ms = at_zero_ms - self._at_zero_ms.get(node, at_zero_ms)
+        if node == self._raft.me and abs(change_ms) > AGREEMENT_MS:
+            self._jumped_at = now
+        self._at_zero_ms[node], self._read_at[node] = at_zero_ms, now
+
+    def answered(self, node: NodeId, answer: ClockAnswer, now: int) -> None:
+        """Takes in a later reading of a clock, which may have been set meanwhile."""
+        round_trip_us = now - answer.asked_at
+        if not 0 <= round_trip_us <= MAX_ROUND_TRIP_US or answer.asked_at < self._jumped_at:
+            return
+        self._read_at[node] = read_at = now - round_trip_us // 2
+        if answer.date_ms and node == self._raft.leader:
+            self._note_date(answer.date_ms, read_at)
+        change_ms = answer.clock_ms - read_at // 1000 - self._at_zero_ms.get(node, 0)
+        if abs(change_ms) > _JITTER_MS + round_trip_us // 2000:
+            self.read(node, answer.clock_ms, read_at)
+            self.compare(now)
+
+    def compare(self, now: int) -> None:
+        """Tells the replica the date of the majority, after clocks or voters have changed."""
+        # With only level 1 nothing has a date, and logs stay as commit 1ef8e93 writes them.
+        if self._replica.state.latest_level > 1:
+            self._replica.set_date(self.majority_date(now), now)
+
+    def own_clock_ms(self, now: int) -> int:
+        """Returns what the clock of this server shows."""
+        return self._at_zero_ms[self._raft.me] + now // 1000
+
+    def majority_date(self, now: int) -> int | None:
+        """Returns the date on which a majority of the voters agrees; None if none does."""
+        configuration = self._raft.configuration
+        voters = configuration.voter_ids
+        clocks = [at_zero_ms for node, at_zero_ms in self._at_zero_ms.items() if node in voters]
+        agreed_ms = agreed_clock(clocks, majority=configuration.majority)
+        return None if agreed_ms is None else agreed_ms + now // 1000
+
+    def clocks(self, now: int) -> tuple[ClockStatus, ...]:
+        """Returns what the clocks of the members show, as far as they were read."""
+        return tuple(
+            ClockStatus(member.id, self._at_zero_ms[member.id] + now // 1000)
+            for member in self._raft.configuration.members
+            if member.id in self._at_zero_ms and self._read_at[member.id] >= self._jumped_at
+        )
+
+    # ------------------------------------------------------------------ the cluster's date
+
+    def date_as_leader(self, now: int) -> int | None:
+        """Returns the cluster's date, if this node leads and has applied all earlier terms.
+
+        A follower cannot tell whether it lacks an entry that has changed the date.
+        """
+        return self._own_date(now) if self._raft.is_leader else None
+
+    def _own_date(self, now: int) -> int | None:
+        raft, state = self._raft, self._replica.state
+        if state.level == 1 or state.last_applied_term != raft.current_term:
+            return None
+        time_ms = raft.time_ms(now)
+        return time_ms + state.calendar.offset_ms if time_ms or raft.is_leader else None
+
+    def cluster_date(self, now: int) -> int | None:
+        """Returns the cluster's date, which goes on through an election; None if it is unknown."""
+        # A leader of an earlier release does not tell it, and has no correction that a follower
+        # could lack.
+        uses_own = self._raft.is_leader or self._raft.leader in self._earlier_releases
+        if uses_own and (date_ms := self._own_date(now)) is not None:
+            self._note_date(date_ms, now)
+        date = self._date
+        if date is None or date.calendar != self._replica.state.calendar:
+            return None
+        is_recent = date.read_at >= max(self._jumped_at, now - MAX_SILENCE_US)
+        return date.at_zero_ms + now // 1000 if is_recent else None
+
+    def _note_date(self, date_ms: int, now: int) -> None:
+        self._date = _DateReading(date_ms - now // 1000, now, self._replica.state.calendar)
+
+    def correct(
+        self, by_ms: int, now: int, *, shifts_deadlines: bool, leader_address: str | None
+    ) -> bool:
+        """Sets the cluster's date to the clocks of a majority.
+
+        The entry holds that date, not a difference. So a second entry changes nothing, and one that
+        is committed late is still right.
+
+        Args:
+            by_ms: the change that the operator has agreed to. An order that comes late or twice
+                does not fit any more.
+            now: the present time.
+            shifts_deadlines: whether keys keep their times to live. Else the date can only move
+                forward, with the entry that ends an outage, which every level from 2 on has.
+            leader_address: where clients reach the leader, if it is known.
+
+        Returns:
+            Whether the date differed from the clocks.
+
+        Raises:
+            CommandError: nothing was changed.
+        """
+        if not self._raft.is_leader:
+            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
+        state = self._replica.state
+        if state.last_applied_term != self._raft.current_term or self._raft.is_transferring:
+            raise CommandError("the leader is changing: try again in a moment", code="TRYAGAIN")
+        date_ms, clocks_ms = self.date_as_leader(now), self.majority_date(now)
+        if date_ms is None:
+            raise CommandError("the cluster has level 1, which has no date")
+        if shifts_deadlines and state.level < CORRECTION_LEVEL:
+            raise CommandError(
+                f"the date can be corrected from level {CORRECTION_LEVEL} on, and the cluster has "
+                f"level {state.level}: `quorate date` says what to do"
+            )
+        if clocks_ms is None:
+            raise CommandError(CLOCKS_DIFFER)
+        if abs(clocks_ms - date_ms) <= AGREEMENT_MS:
+            return False
+        if abs(clocks_ms - date_ms - by_ms) > AGREEMENT_MS:
+            raise CommandError(
+                f"the date would change by {clocks_ms - date_ms} ms, not by {by_ms} ms: check the "
+                "clocks, and run `quorate date` again"
+            )
+        if clocks_ms < date_ms and not shifts_deadlines:
+            raise CommandError("the date is ahead of the clocks: `quorate date` says what to do")
+        self._replica.correct_date(clocks_ms, now, shifts_deadlines=shifts_deadlines)
+        return True

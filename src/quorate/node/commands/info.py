@@ -1,0 +1,107 @@
+"""`INFO`: the state of a node in the words of Redis, for the tools that watch one."""
+
+from collections.abc import Set as AbstractSet
+
+from quorate.node.monitoring.overview import NodeView
+from quorate.protocol.status import NodeStatus, SnapshotProgress, Statistics
+
+REDIS_VERSION = "7.2.0"
+"""The release of Redis that the commands follow. Programs use what that release has."""
+_UNABLE = {"role": "slave", "master_link_status": "down"}
+
+
+def describe(
+    view: NodeView, statistics: Statistics, *, uptime_s: int, memory: int, only: AbstractSet[str]
+) -> str:
+    """Returns the reply.
+
+    Args:
+        view: of the node.
+        statistics: since its start.
+        uptime_s: the time since then, in seconds.
+        memory: that the process has, in bytes.
+        only: the names of the sections that were asked for, in lower case; empty for all.
+    """
+    status = view.status
+    sections: dict[str, dict[str, int | str]] = {
+        "Server": {
+            "redis_version": REDIS_VERSION,
+            "redis_mode": "standalone",
+            "quorate_version": status.version,
+            "process_id": status.pid,
+            "run_id": status.data_id,
+            "uptime_in_seconds": uptime_s,
+            "uptime_in_days": uptime_s // 86_400,
+            "client_address": status.client_address,
+        },
+        "Clients": {"connected_clients": status.connections, "blocked_clients": 0},
+        "Memory": {
+            "used_memory": memory,
+            "used_memory_human": f"{memory / 2**20:.2f}M",
+            "used_memory_rss": memory,
+            "used_memory_dataset": view.data_bytes,
+            "total_system_memory": status.memory_bytes,
+            "maxmemory": view.max_memory,
+            "maxmemory_policy": "noeviction",
+        },
+        "Stats": {
+            "total_connections_received": statistics.connections,
+            "total_commands_processed": statistics.commands,
+            "disconnects_during_write": statistics.disconnects_during_write,
+            "resent_writes": "may-execute-twice-without-session",
+            "acl_access_denied_auth": statistics.denials["auth"],
+            "acl_access_denied_cmd": statistics.denials["command"],
+            "acl_access_denied_key": statistics.denials["key"],
+        },
+        "Persistence": _persistence(status),
+        "Replication": {
+            **(_UNABLE if status.obstacle else {"role": "master"}),
+            "connected_slaves": 0,
+            "raft_role": status.role,
+            "raft_term": status.term,
+            "raft_leader": "" if status.leader is None else status.leader,
+            "raft_commit_index": status.commit_index,
+            "raft_last_applied": status.last_applied,
+            "raft_state_bytes": status.raft_state_bytes,
+        },
+        "Keyspace": {
+            f"db{number}": f"keys={keys},expires={expiring},avg_ttl={mean_ms}"
+            for number, (keys, expiring, mean_ms) in enumerate(view.databases)
+            if keys or number == 0
+        },
+    }
+    lines: list[str] = []
+    for title, fields in sections.items():
+        if only and not only & {title.lower(), "all", "default", "everything"}:
+            continue
+        lines.append(f"# {title}")
+        lines.extend(f"{name}:{value}" for name, value in fields.items())
+        lines.append("")
+    return "\r\n".join(lines)
+
+
+def _persistence(status: NodeStatus) -> dict[str, int | str]:
+    """What Redis' monitors look at, by its names, and what only a node of Quorate has to tell."""
+    fields: dict[str, int | str] = {
+        "loading": int(status.snapshot_is_lost or status.snapshot_restoring is not None),
+        "rdb_bgsave_in_progress": int(status.snapshot_taking is not None),
+        "rdb_last_bgsave_status": "err" if status.snapshot_has_failed else "ok",
+        "snapshot_index": status.snapshot_index,
+        "snapshot_bytes": status.snapshot_bytes,
+        "snapshot_age_ms": "" if status.snapshot_age_ms is None else status.snapshot_age_ms,
+        "snapshot_is_lost": int(status.snapshot_is_lost),
+    }
+    for name, progress in (
+        ("taking", status.snapshot_taking),
+        ("receiving", status.snapshot_receiving),
+        ("restoring", status.snapshot_restoring),
+    ):
+        fields[f"snapshot_{name}"] = "" if progress is None else _shown(progress)
+    for progress in status.snapshots_sending:
+        fields[f"snapshot_sending_to_{progress.to}"] = _shown(progress)
+    return fields
+
+
+def _shown(progress: SnapshotProgress) -> str:
+    shown = f"index={progress.index},offset={progress.offset}"
+    return shown if progress.size is None else f"{shown},size={progress.size}"

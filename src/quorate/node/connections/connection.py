@@ -1,0 +1,526 @@
+"""One client's connection: requests in, replies out in the same order.
+
+Commands of a connection take effect in the order sent. Reads may run together, and so may writes,
+but a read waits until earlier writes are answered, and a write waits for earlier reads. Exception:
+reads with a write right behind them can run with it (`replica.reads.ReadsBeforeWrites`), so a
+pipeline that alternates reads and writes runs as a whole. Plain writes and `ONCE` wait for each
+other, because they use different sessions, each of which keeps only its own order. Requests that
+have to wait are in a backlog, with everything behind them.
+"""
+
+from collections import deque
+from typing import Final
+
+from quorate.kv.table.definition import Command
+from quorate.node.connections.auth_state import Clearance
+from quorate.node.connections.error_counts import ErrorCounts
+from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.request_sizes import ANSWER_BYTES
+from quorate.node.connections.requests import (
+    Call,
+    Immediate,
+    Question,
+    Read,
+    ReadBeforeWrite,
+    Request,
+    Write,
+)
+from quorate.node.connections.shown_words import shown_words
+from quorate.node.connections.state import ConnectionState
+from quorate.node.limits import NodeLimits
+from quorate.wire.resp_parser import RequestParser
+from quorate.wire.resp_reply import RespVersion
+
+RequestKind = type[Request | ReadBeforeWrite | Immediate]
+KeptWords = list[bytes] | tuple[bytes, ...]
+"""A call for the slow log: the list as it arrived, or the `shown_words` of a large one."""
+_MAX_KEPT_BYTES: Final = 1024
+"""A larger request is shortened at once, since a write would keep its values twice."""
+
+
+class Slot:
+    """The place of one reply, or several, in the order of a connection's replies.
+
+    Attributes:
+        connection: gets the reply.
+        kind: of the request.
+        size: memory that counts until the request is answered; of an immediate answer, until it is
+            sent.
+        arrived_at: when the request arrived, in microseconds.
+        deadline: when the request times out, if it does not wait in the backlog then.
+        protocol: of the reply, as it was when the request arrived.
+        is_muted: whether the client wants no reply.
+        requests: how many requests have their replies here.
+        read: a read that may be answered. The reply is computed when it can be sent, since replies
+            take up memory.
+        reply: encoded, once it is known.
+        command: of the first request; None if the time until the reply is not measured.
+        other_commands: of the further requests that are not calls of `command`.
+        words: for the slow log.
+    """
+
+    __slots__ = (
+        "arrived_at",
+        "command",
+        "connection",
+        "deadline",
+        "is_muted",
+        "kind",
+        "other_commands",
+        "protocol",
+        "read",
+        "reply",
+        "requests",
+        "size",
+        "words",
+    )
+
+    def __init__(
+        self, connection: "Connection", kind: RequestKind, size: int, arrived_at: int, deadline: int
+    ) -> None:
+        self.connection = connection
+        self.kind = kind
+        self.size = size
+        self.arrived_at = arrived_at
+        self.deadline = deadline
+        self.protocol: RespVersion = connection.state.protocol
+        self.is_muted = connection.state.muted_requests != 0
+        self.requests = 1
+        self.read: Read | None = None
+        self.reply: bytes | None = None
+        self.command: Command | None = None
+        self.other_commands: list[Command] | None = None
+        self.words: KeptWords | None = None
+
+    def measure(self, command: Command, words: list[bytes], size: int) -> None:
+        """Notes the call that the newest request is, and how much memory that takes up."""
+        if self.command is None:
+            self.command = command
+        elif command is self.command:
+            return
+        else:
+            if self.other_commands is None:
+                self.other_commands = []
+            self.other_commands.append(command)
+            if not command.may_take_long:  # otherwise the slow log should show this call
+                return
+        self.words = words if size <= _MAX_KEPT_BYTES else shown_words(words)
+
+    def command_names(self) -> str:
+        """Returns the name of its command, or the first few names of its commands."""
+        commands = [self.command, *(self.other_commands or [])]
+        return "/".join(list({each.name: None for each in commands if each is not None})[:4])
+
+
+class Answers:
+    """Collects the slots with replies that can be sent, of all connections, for the `Meter`.
+
+    Attributes:
+        refused: for each reply with errors at limits: its client, its command, and these limits.
+    """
+
+    def __init__(self) -> None:
+        self.errors = ErrorCounts()
+        self.slots: list[Slot] = []
+        self.refused: list[tuple[Connection, str, list[str]]] = []
+
+    def add(self, slot: Slot, reply: bytes) -> None:
+        if slot.kind is not Immediate:
+            limits = self.errors.look_at(reply, slot.requests, is_read=slot.kind is Read)
+            if limits:
+                self.refused.append((slot.connection, slot.command_names(), limits))
+        if slot.read is not None:
+            slot.reply = b""  # may be large, and the connection has it
+        if slot.command is not None:
+            self.slots.append(slot)
+
+    def add_immediate(self, connection: "Connection", reply: bytes, name: bytes) -> None:
+        """Looks at the reply that a connection's present request gets at once."""
+        limits = self.errors.look_at(reply, 1)
+        if limits:
+            self.refused.append((connection, name.lower().decode("latin-1"), limits))
+
+
+class Connection:
+    """What a node knows of one client.
+
+    Attributes:
+        id: number of the connection at this node, never reused.
+        addresses: of the client, and the one that it has connected to.
+        opened_at: when it connected, in microseconds.
+        active_at: when it last sent something.
+        answered_at: when a write of it was last answered while long commands kept the node busy.
+        served_at: when one last succeeded then.
+        command: the name of its last command.
+        state: what earlier commands have set for later ones.
+        parser: of the client's bytes.
+        unread: parsed requests that are not handled yet. Their timeouts have not begun.
+        final_reply: sent after all of `unread` is answered, before the connection ends; None while
+            the client may send more.
+        backlog: requests that wait for earlier ones, with their slots.
+        running: how many requests of each kind have begun and are not answered.
+        pending_bytes: memory of all unanswered requests.
+        is_writable: whether the client's socket has taken all replies. If not, nothing more begins.
+        written_bytes: of the plain writes that began since nothing was running.
+        reserved_bytes: for replies to reads that run with writes, since then.
+        is_incomplete: whether only the beginning of a request has arrived.
+        awaited: while this has no reply, later requests are not looked at.
+        hold: while this is not 0, neither; see `holds`.
+        is_throttled: whether the first request of the backlog waits in `slow_writes`.
+        received: how many requests have arrived.
+        clearance: belongs to the guard.
+        closing: no more requests are taken, and the connection ends when all are answered.
+        is_gone: the client has disconnected.
+    """
+
+    __slots__ = (
+        "_answers",
+        "_limits",
+        "_memory",
+        "_output",
+        "_output_bytes",
+        "_pending",
+        "_sendable_bytes",
+        "_slots",
+        "active_at",
+        "addresses",
+        "answered_at",
+        "awaited",
+        "backlog",
+        "clearance",
+        "closing",
+        "command",
+        "final_reply",
+        "hold",
+        "id",
+        "is_gone",
+        "is_incomplete",
+        "is_throttled",
+        "is_writable",
+        "opened_at",
+        "parser",
+        "pending_bytes",
+        "received",
+        "reserved_bytes",
+        "running",
+        "served_at",
+        "state",
+        "unread",
+        "written_bytes",
+    )
+
+    def __init__(
+        self,
+        connection_id: int,
+        limits: NodeLimits,
+        memory: ClientMemory,
+        answers: Answers,
+        addresses: tuple[str, str] = ("", ""),
+        now: int = 0,
+    ) -> None:
+        self.id = connection_id
+        self.addresses = addresses
+        self.opened_at = self.active_at = now
+        self.answered_at = 0
+        self.served_at: int | None = None
+        self.command = ""
+        self.state = ConnectionState()
+        self.parser = RequestParser(limits.request)
+        self.unread: deque[list[bytes]] = deque()
+        self.final_reply: bytes | None = None
+        self.backlog: deque[tuple[Request, Slot]] = deque()
+        self.running: dict[RequestKind, int] = dict.fromkeys(
+            (Read, ReadBeforeWrite, Write, Call, Question), 0
+        )
+        self.written_bytes = 0
+        self.reserved_bytes = 0
+        self.pending_bytes = 0
+        self.is_writable = True
+        self.is_incomplete = False
+        self.awaited: Slot | None = None
+        self.hold = 0
+        self.is_throttled = False
+        self.received = 0
+        self.clearance = Clearance()
+        self.closing = False
+        self.is_gone = False
+        self._limits = limits
+        self._memory = memory
+        self._answers = answers
+        self._slots: deque[Slot] = deque()
+        self._pending = 0  # requests in all slots
+        self._output: list[bytes] = []  # replies that can be sent
+        self._sendable_bytes = 0
+        self._output_bytes = 0  # of all replies that exist
+
+    # ------------------------------------------------------------------ limits
+
+    @property
+    def is_full(self) -> bool:
+        """Whether no more requests should be looked at for now."""
+        if not self.is_writable or self.hold:
+            return True
+        if self.awaited is not None and self.awaited.reply is None:
+            return True
+        if self._output_bytes > 0 and (
+            self._output_bytes >= self._limits.connection_output_bytes
+            or self._memory.is_full_of_blocked_replies
+        ):
+            return True
+        return bool(self._slots) and (
+            self._pending >= self._limits.connection_pending
+            or self.pending_bytes >= self._limits.connection_pending_bytes
+            or self._memory.pending_bytes >= self._limits.node_pending_bytes
+        )
+
+    @property
+    def room(self) -> int:
+        """How many bytes may be sent to this client now; the last reply may exceed them.
+
+        Replies that wait for an earlier one do not count, so that the earlier one can be sent.
+        """
+        if not self.is_writable:
+            return 0
+        own = self._limits.connection_output_bytes - self._sendable_bytes
+        return min(own, self._memory.room_for_replies)
+
+    @property
+    def output_bytes(self) -> int:
+        """How many bytes of replies wait for it."""
+        return self._output_bytes
+
+    @property
+    def has_output(self) -> bool:
+        """Whether there are replies to send."""
+        return bool(self._output)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether everything is answered."""
+        return not self._slots and not self.unread
+
+    @property
+    def has_replies_under_way(self) -> bool:
+        """Whether a reply exists, or may be computed, and the socket has not taken all of it."""
+        if self._output or not self.is_writable:
+            return True
+        return any(slot.reply is not None or slot.read is not None for slot in self._slots)
+
+    @property
+    def is_running(self) -> bool:
+        """Whether any request has begun and is not answered."""
+        return any(self.running.values())
+
+    @property
+    def can_progress(self) -> bool:
+        """Whether something can be done for this client at once."""
+        return (
+            (bool(self.unread) and not self.is_full)
+            or (bool(self.backlog) and not self.is_throttled and self.may_begin(self.backlog[0][0]))
+            or (self.room > 0 and self.next_ready_read() is not None)
+        )
+
+    # ------------------------------------------------------------------ requests
+
+    @property
+    def request_number(self) -> int:
+        """The number of the request that was last taken from `unread`; the first has 1."""
+        return self.received - len(self.unread)
+
+    @property
+    def has_present_users(self) -> bool:
+        """Whether the node knows all changes of the users from before that request arrived."""
+        return self.request_number <= self.clearance.present_for
+
+    def may_begin(self, request: Request) -> bool:
+        """Whether this request, which has its slot, does not have to wait for earlier ones.
+
+        Calls of `ONCE` wait neither for each other nor for reads.
+        """
+        if not self.is_writable or (self._sendable_bytes > 0 and self.room <= 0):
+            return False
+        if len(self._slots) == 1:
+            return True  # the slot is its own
+        running = self.running
+        if isinstance(request, Write):
+            return not running[Read] and not running[Call]
+        if isinstance(request, Read):
+            return not running[Write] and not running[Call]
+        return not running[Write]
+
+    def leading_reads(self) -> tuple[int, bool]:
+        """Returns how many reads lead the backlog, and whether a write behind them may begin."""
+        for count, (request, _) in enumerate(self.backlog):
+            if not isinstance(request, Read):
+                is_plain = isinstance(request, Write) and not request.cost_keys
+                return count, is_plain and self.may_begin(request)
+        return len(self.backlog), False
+
+    def new_slot(self, request: Request, *, size: int, now: int) -> Slot:
+        """Adds a slot for the reply to a request."""
+        slot = Slot(self, type(request), size, now, now + self._limits.command_timeout_us)
+        self._slots.append(slot)
+        self._pending += 1
+        self.pending_bytes += size
+        self._memory.pending_bytes += size
+        return slot
+
+    @property
+    def last_slot(self) -> Slot | None:
+        """The newest slot; None if nothing is unanswered."""
+        return self._slots[-1] if self._slots else None
+
+    def enlarge(self, slot: Slot, size: int) -> None:
+        """Adds another request to a slot."""
+        slot.requests += 1
+        slot.size += size
+        self._pending += 1
+        self.pending_bytes += size
+        self._memory.pending_bytes += size
+
+    def begin(self, slot: Slot) -> None:
+        """Counts the request of this slot as running."""
+        self.running[slot.kind] += 1
+
+    # ------------------------------------------------------------------ replies
+
+    def settle(self, slot: Slot) -> None:
+        """Takes in the reply to a running request."""
+        assert slot.reply is not None
+        if slot.is_muted:
+            slot.reply = b""
+        self.pending_bytes -= slot.size
+        self.running[slot.kind] -= 1
+        self._add_reply(len(slot.reply))
+
+    def take_only_reply(self, slot: Slot) -> bytes | None:
+        """Returns the reply to the only request, to be sent at once; None if there is more to do.
+
+        Does the work of `settle` and `take_output` in a third of the time. Most clients have one
+        request under way.
+        """
+        if (
+            len(self._slots) != 1
+            or self._slots[0] is not slot
+            or slot.is_muted
+            or self._output
+            or self.unread
+            or self.backlog
+            or self.closing
+            or self.final_reply is not None
+        ):
+            return None
+        reply = slot.reply
+        assert reply is not None
+        self._slots.clear()
+        self._pending = 0
+        self.pending_bytes -= slot.size
+        self.running[slot.kind] -= 1
+        self._memory.new_reply_bytes += len(reply)
+        self._answers.add(slot, reply)
+        return reply
+
+    @property
+    def only_ready_read(self) -> Slot | None:
+        """The only request, if it is a read that can be answered, and there is nothing else."""
+        if len(self._slots) != 1 or self.unread or self._output or self.closing:
+            return None
+        slot = self._slots[0]
+        return None if slot.read is None or slot.reply is not None or self.room <= 0 else slot
+
+    def refuse_first_of_backlog(self, reply: bytes) -> None:
+        """Answers the first request of the backlog without beginning it."""
+        _, slot = self.backlog.popleft()
+        slot.reply = b"" if slot.is_muted else reply
+        self.pending_bytes -= slot.size
+        self._add_reply(len(slot.reply))
+
+    def answer(self, reply: bytes, name: bytes = b"") -> None:
+        """Answers the present request at once, after the replies to all earlier ones.
+
+        The `name` of its command is for the node's log, in case a limit has refused it.
+        """
+        if self.state.muted_requests:
+            return
+        self._add_reply(len(reply))
+        self._answers.add_immediate(self, reply, name)
+        if not self._slots:
+            self._output.append(reply)
+            self._unblock(len(reply))
+            return
+        slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0)
+        slot.reply = reply
+        self._slots.append(slot)
+        self._pending += 1
+        self.pending_bytes += ANSWER_BYTES
+        self._memory.pending_bytes += ANSWER_BYTES
+
+    def measure_answer(self, command: Command, words: list[bytes], size: int, now: int) -> None:
+        """Has a call measured that this node has executed alone, until the end of the turn."""
+        slot = Slot(self, Immediate, 0, now, 0)
+        slot.measure(command, words, size)
+        self._answers.slots.append(slot)
+
+    def next_ready_read(self) -> Slot | None:
+        """Returns the next read to answer, if it is ready and everything before it is answered."""
+        self._collect()
+        return self._slots[0] if self._slots and self._slots[0].read is not None else None
+
+    def take_output(self) -> bytes:
+        """Returns the replies that can be sent: all before the first missing one."""
+        self._collect()
+        if not self._output:
+            return b""
+        output = b"".join(self._output)
+        self._output.clear()
+        self._output_bytes -= len(output)
+        self._sendable_bytes -= len(output)
+        self._memory.hand_out_replies(len(output))
+        return output
+
+    def _collect(self) -> None:
+        slots = self._slots
+        size = 0
+        while slots and slots[0].reply is not None:
+            slot = slots.popleft()
+            reply = slot.reply
+            assert reply is not None
+            self._output.append(reply)
+            size += len(reply)
+            self._answers.add(slot, reply)
+            self._pending -= slot.requests
+            if slot.kind is Immediate:
+                self.pending_bytes -= slot.size
+                self._memory.pending_bytes -= slot.size
+        if size:
+            self._unblock(size)
+
+    def _unblock(self, size: int) -> None:
+        self._sendable_bytes += size
+        self._memory.unblock_replies(size)
+
+    def _add_reply(self, size: int) -> None:
+        self._output_bytes += size
+        self._memory.add_reply(size)
+
+    # ------------------------------------------------------------------ the end
+
+    def slots_not_running(self) -> list[Slot]:
+        """Returns the slots whose memory no later event would release after a disconnect."""
+        settled = [
+            slot
+            for slot in self._slots
+            if slot.kind is Immediate or (slot.read is not None and slot.reply is None)
+        ]
+        return [slot for _, slot in self.backlog] + settled
+
+    def drop(self) -> None:
+        """Forgets everything that the client waits for, because it has disconnected."""
+        self.closing = self.is_gone = True
+        self.unread.clear()
+        self.backlog.clear()
+        self._slots.clear()
+        self._output.clear()
+        self._unblock(self._output_bytes - self._sendable_bytes)
+        self._memory.drop_replies(self._output_bytes)
+        self._output_bytes = self._sendable_bytes = 0

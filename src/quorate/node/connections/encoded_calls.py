@@ -1,0 +1,134 @@
+"""Writes for the log that are encoded part by part: transactions, and very many arguments.
+
+The bytes are those of `kv.requests.encode_request`. Calls are encoded as they arrive, so a long
+transaction takes little memory meanwhile, and little time at its end.
+"""
+
+from typing import Final
+
+import msgspec
+
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.data.collection import COLLECTIONS_LEVEL
+from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
+from quorate.kv.query import Query
+from quorate.kv.table.definition import Command
+from quorate.kv.transactions import TRANSACTED
+from quorate.node.connections.request_sizes import PART_WORDS
+from quorate.node.connections.requests import Write, cost_keys_of
+from quorate.slices import in_parts
+
+MOVING_WRITES: Final = frozenset({"lmove", "rpoplpush"})
+READING_WRITES: Final = frozenset({"georadius", "georadiusbymember", "sort"})
+"""Both answer with members of their first key. Unlike pops, they can do so again and again."""
+
+MAX_MEASURED_KEYS: Final = 10_000
+"""Further keys are left out of the estimate of a reply. Few such requests are pending at a time."""
+
+_MAX_COST_KEYS: Final = 256
+"""This many calls that may take long are a slow write anyway."""
+
+_encoder: Final = msgspec.msgpack.Encoder()
+
+
+class EncodedCalls:
+    """The calls of a transaction.
+
+    Attributes:
+        count: of the calls; read-only.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._encoded = bytearray()
+        self._cost_keys: list[int] = []
+        self._answered: dict[int, list[bytes]] = {}  # keys by database, the first call's first
+        self._answered_count = 0
+        self._answered_bytes = 0
+
+    @property
+    def encoded_bytes(self) -> int:
+        return len(self._encoded)
+
+    @property
+    def kept_bytes(self) -> int:
+        """About how much memory all this takes."""
+        return len(self._encoded) + self._answered_bytes
+
+    def add(self, database: int, words: list[bytes]) -> None:
+        """Adds a call that was checked."""
+        self.count += 1
+        if len(words) <= PART_WORDS:
+            _encoder.encode_into((database, words), self._encoded, -1)
+        else:
+            self._encoded += _encoder.encode((database, []))[:-1]
+            _append_words(self._encoded, words)
+        command = TRANSACTED[words[0]]
+        if len(self._cost_keys) < _MAX_COST_KEYS:
+            self._cost_keys += cost_keys_of(command, words)
+        answered = self._answered.setdefault(database, [])
+        if self._answered_count < MAX_MEASURED_KEYS:
+            for key in _answered_keys(command, words):
+                answered.append(key)
+                self._answered_count += 1
+                self._answered_bytes += 48 + len(key)
+
+    def write(self, user: str, watched: list[Watched]) -> Write:
+        """Returns the write. Its `returned` covers the database of the first call."""
+        head = encode_request(Transaction(user, watched, []))[:-1]
+        command = b"".join([head, _array_header(self.count), self._encoded])
+        first = next(iter(self._answered), 0)
+        return Write(command, _length_of(first, self._answered.get(first)), tuple(self._cost_keys))
+
+    def lengths_in_other_databases(self) -> list[Query]:
+        """Returns what `Write.returned` is for the first database."""
+        queries = [_length_of(database, keys) for database, keys in self._answered.items()]
+        return [query for query in queries[1:] if query is not None]
+
+
+def encode_long_write(database: int, user: str, words: list[bytes]) -> bytes:
+    """Encodes a `Request` in parts."""
+    encoded = bytearray(encode_request(Request(database, user, []))[:-1])
+    _append_words(encoded, words)
+    return bytes(encoded)
+
+
+def _append_words(encoded: bytearray, words: list[bytes]) -> None:
+    encoded.extend(_array_header(len(words)))
+    for part in in_parts(words, PART_WORDS):
+        header = _array_header(len(part))
+        encoded.extend(memoryview(_encoder.encode(part))[len(header) :])
+
+
+def _array_header(length: int) -> bytes:
+    """Returns the beginning of an array in MessagePack."""
+    if length < 16:
+        return bytes([0x90 + length])
+    if length < 2**16:
+        return b"\xdc" + length.to_bytes(2, "big")
+    return b"\xdd" + length.to_bytes(4, "big")
+
+
+def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
+    """Returns a query for about how many bytes of values calls on one database will answer with."""
+    keys: list[bytes] = []
+    for _, words in calls:
+        if len(keys) < MAX_MEASURED_KEYS:
+            keys += _answered_keys(TRANSACTED[words[0]], words)
+    return _length_of(calls[0][0], keys) if keys else None
+
+
+def _length_of(database: int, keys: list[bytes] | None) -> Query | None:
+    return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *keys], database) if keys else None
+
+
+def _answered_keys(command: Command, words: list[bytes]) -> list[bytes]:
+    """Returns the keys of which a call may answer with long values or many members."""
+    if command.name in MOVING_WRITES or command.name in READING_WRITES:
+        return [words[1]]
+    if command.is_write:
+        key = command.returned_key(words)
+        return [] if key is None else [key]
+    if command.level >= COLLECTIONS_LEVEL and not command.may_take_long:
+        return []
+    return [key for key, _ in command.used_keys(words[:MAX_MEASURED_KEYS])]

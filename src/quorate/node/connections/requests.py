@@ -1,0 +1,123 @@
+"""Parsed commands of clients: reads, writes, calls on sessions, questions to other members."""
+
+from collections.abc import Callable
+from typing import Any, ClassVar
+
+import msgspec
+
+from quorate.codec.batch import Operation
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.query import Query
+from quorate.kv.scripting.scripts import cost_key
+from quorate.kv.table.definition import Command
+from quorate.protocol.replies import Reply
+
+EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
+"""For a read that only has to be confirmed. It takes no time and needs no permission."""
+
+_NEVER_ESTIMATED = -1
+
+
+def printable(argument: bytes, longest: int = 128) -> str:
+    """Returns the beginning of an argument as text for an error message."""
+    return argument[:longest].decode("utf-8", "replace")
+
+
+def cost_keys_of(command: Command, words: list[bytes]) -> tuple[int, ...]:
+    """Returns the key in `ScriptNotes.estimates` of a call that may take long; else nothing."""
+    if not command.is_scripting:
+        return (command.cost_key,) if command.cost_key else ()
+    if command.name not in {"function", "script"}:
+        return (cost_key(words[1], words[3:]),)
+    compiles = command.name == "function" or words[1].upper() == b"LOAD"
+    return (_NEVER_ESTIMATED,) if compiles else ()
+
+
+class Immediate(msgspec.Struct, frozen=True):
+    """A reply that this node gives alone, without the log.
+
+    Attributes:
+        reply: encoded.
+        closes: whether the connection ends after it.
+        killed: the ids of other connections that end at once.
+    """
+
+    reply: bytes
+    closes: bool = False
+    killed: tuple[int, ...] = ()
+
+
+def _as_is(result: Reply) -> Reply:
+    return result
+
+
+class Read(msgspec.Struct, frozen=True, gc=False):
+    """A linearizable read.
+
+    Attributes:
+        query: for the state machine.
+        reply: turns the machine's result into a reply.
+        may_take_long: see `Command`.
+    """
+
+    returned: ClassVar[None] = None
+    cost_keys: ClassVar[tuple[int, ...]] = ()
+    query: Query
+    reply: Callable[[Any], Reply] = _as_is
+    may_take_long: bool = False
+
+
+class ReadBeforeWrite(msgspec.Struct, frozen=True, gc=False):
+    """A read that is answered right before the next write of its connection is applied."""
+
+
+class Write(msgspec.Struct, frozen=True, gc=False):
+    """A write of a connection without a session.
+
+    Attributes:
+        command: encoded for the state machine.
+        returned: asks for the length of the value that is the reply; None for any other reply.
+        cost_keys: of the calls in it that may take long; see `slow_writes`.
+    """
+
+    command: bytes
+    returned: Query | None = None
+    cost_keys: tuple[int, ...] = ()
+
+
+class Call(msgspec.Struct, frozen=True, gc=False):
+    """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
+
+    Attributes:
+        operation: for the replica.
+        returned: see `Write`.
+        has_two_encodings: whether the session may know the write by `writes.other_encoding`.
+        batch_errors: of `QUORATE.BATCH` only: the replies to refused commands, by position.
+        cost_keys: see `Write`.
+    """
+
+    operation: Operation
+    returned: Query | None = None
+    has_two_encodings: bool = False
+    batch_errors: dict[int, bytes] | None = None
+    cost_keys: tuple[int, ...] = ()
+
+
+class Question(msgspec.Struct, frozen=True, gc=False):
+    """A command that another member answers.
+
+    Attributes:
+        member: id of that member.
+        command: name and arguments.
+        login: name and password of the client, if it has logged in.
+    """
+
+    returned: ClassVar[None] = None
+    cost_keys: ClassVar[tuple[int, ...]] = ()
+    member: int
+    command: tuple[bytes, ...]
+    login: tuple[bytes, bytes] | None = None
+
+
+Request = Read | Write | Call | Question
+"""A command that needs other servers, unlike an `Immediate` answer."""

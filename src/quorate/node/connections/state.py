@@ -1,0 +1,104 @@
+"""What earlier commands of a connection mean for later ones, until `RESET` or its end.
+
+Programs send several commands together and read the replies later. If a command that would change
+this state is refused, later commands must not take effect where they were not meant to: in database
+0 instead of the requested one, or one by one instead of as a transaction. So the later commands are
+refused, until the client ends that state.
+"""
+
+from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
+from quorate.kv.errors import CommandError
+from quorate.node.connections.transactions import TransactionState
+from quorate.wire.resp_reply import RespVersion
+
+ALL_REQUESTS = -1
+"""As `muted_requests`: the present request and all later ones."""
+
+
+class Login:
+    """What a client has logged in with.
+
+    Attributes:
+        user: the id of the user.
+        name: of the user.
+        password: to check the login again, and to pass questions on to other members.
+        is_final: whether it outlasts changes of the password, as in Redis. Not so before it is
+            confirmed, nor for `default` while any password will do.
+        is_confirmed: whether it was checked after a read index.
+        is_wrong: by the known users. Before it is confirmed, a node that catches up may find it
+            right again.
+    """
+
+    def __init__(self, user: str, name: bytes, password: bytes) -> None:
+        self.user = user
+        self.name = name
+        self.password = password
+        self.is_final = False
+        self.is_confirmed = False
+        self.is_wrong = False
+
+
+class ConnectionState:
+    """The state of a connection, as it is at first and after `RESET`.
+
+    Attributes:
+        protocol: of the replies: 2 or 3.
+        name: set by the client.
+        library: the name of the client's library, as it has told.
+        library_version: the same.
+        muted_requests: how many requests get no reply, from the present one on.
+        transactions: the open one, and the watched keys.
+        database: the number of the chosen one; None after one was chosen that does not exist.
+        login: None without one.
+        user: the id that requests carry; `ANONYMOUS` until a login is confirmed.
+        is_trusted: whether commands on the data are known to need no check by this node.
+        is_monitor: whether the client has sent `MONITOR`.
+    """
+
+    def __init__(self) -> None:
+        self.protocol: RespVersion = 2
+        self.name = b""
+        self.library = b""
+        self.library_version = b""
+        self.muted_requests = 0
+        self.transactions = TransactionState()
+        self.database: int | None = 0
+        self.login: Login | None = None
+        self.user: str = ANONYMOUS
+        self.is_trusted = False
+        self.is_monitor = False
+
+    def log_in(self, login: Login) -> None:
+        """Takes in a login that is not confirmed yet."""
+        self.login, self.user, self.is_trusted = login, ANONYMOUS, False
+
+    def keep_login(self) -> None:
+        """Lets the client stay logged in when `default` gets its first password."""
+        login = self.login or Login(DEFAULT_ID, DEFAULT_NAME, b"")
+        login.is_final = login.is_confirmed = True
+        self.login, self.user = login, login.user
+
+    @property
+    def is_revoked(self) -> bool:
+        """Whether the login is wrong for good, so that the connection ends."""
+        return self.login is not None and self.login.is_confirmed and self.login.is_wrong
+
+    @property
+    def user_name(self) -> bytes:
+        return DEFAULT_NAME if self.login is None else self.login.name
+
+    def chosen_database(self, databases: int) -> int:
+        """Returns the number of the database. Refuses a command on keys while none is chosen.
+
+        Args:
+            databases: how many there are.
+        """
+        if self.database is None:
+            there = (
+                "is only database 0" if databases == 1 else f"are databases 0 to {databases - 1}"
+            )
+            raise CommandError(
+                f"no database is selected: there {there}, and another one was asked for. "
+                "Go on with SELECT 0 or RESET"
+            )
+        return self.database

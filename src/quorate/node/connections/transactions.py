@@ -1,0 +1,232 @@
+"""Transactions of a connection: what stands between `MULTI` and `EXEC`, and the keys of `WATCH`.
+
+A transaction waits here until `EXEC`, and then goes into the log as one write. A cluster of level 1
+has no transactions and refuses each as a whole. Programs send a whole transaction at once and read
+the replies later. If only `MULTI` were refused, the commands after it would take effect one by one.
+So there `MULTI` answers `OK` too, each command after it is refused, and `EXEC` answers `EXECABORT`.
+Many clients report only the answer to `EXEC`, so that answer gives the reason.
+"""
+
+from collections.abc import Sequence
+
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.errors import CommandError
+from quorate.kv.formats.entries import Watched
+from quorate.kv.query import Query
+from quorate.kv.transactions import TRANSACTED
+from quorate.node.connections.encoded_calls import EncodedCalls
+from quorate.node.connections.requests import Read, Write
+from quorate.protocol.replies import OK, ErrorReply, Reply
+from quorate.slices import PART_ITEMS, pause_point
+from quorate.wire.resp_reply import encode_simple_string
+
+QUEUED = encode_simple_string("QUEUED")
+WATCHED_BYTES = 300
+"""Measured memory of a watched key, without its own bytes."""
+_NOT_SUPPORTED = "transactions are not supported"
+_ABORTED = "Transaction discarded because of previous errors"
+
+MANY_READ_WORDS = 1_000
+"""A read with more words may take long."""
+
+_NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WATCH"})
+"""Commands that are executed even between `MULTI` and `EXEC`."""
+
+
+class Queue:
+    """The commands since `MULTI`.
+
+    Attributes:
+        is_supported: whether the cluster has transactions.
+        calls: the commands.
+        size: memory of the commands while they are executed.
+        local_bytes: the part of `size` that belongs to `local_calls`.
+        failure: why `EXEC` will refuse the transaction; empty if it will not.
+        local_calls: position, database and words of the commands that this node executes alone.
+        selected: the database of the last `SELECT`; None if there was no change of database.
+    """
+
+    def __init__(self, *, is_supported: bool, failure: str = "") -> None:
+        self.is_supported = is_supported
+        self.calls = EncodedCalls()
+        self.size = 0
+        self.local_bytes = 0
+        self.failure = failure
+        self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
+        self.selected: int | None = None
+
+    @property
+    def has_local_part(self) -> bool:
+        """Whether this node has something to do after the log (`commands.in_transaction`)."""
+        return bool(self.local_calls) or self.selected is not None
+
+    def database_or(self, database: int | None) -> int | None:
+        """Returns the database of the next command, given that of the connection."""
+        return database if self.selected is None else self.selected
+
+    def lengths_in_other_databases(self) -> list[Query]:
+        """Returns queries for the length of the reply in each database but the first."""
+        return self.calls.lengths_in_other_databases()
+
+    def takes(self, words: list[bytes]) -> bool:
+        """Whether a command belongs to the transaction.
+
+        Raises:
+            CommandError: the cluster has no transactions.
+        """
+        if words[0].upper() in _NOT_QUEUED:
+            return False
+        if not self.is_supported:
+            self.failure = f"{_ABORTED}: {_NOT_SUPPORTED}, and nothing of it was executed"
+            raise CommandError(f"{_NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
+        return True
+
+
+class TransactionState:
+    """What the transaction commands of a connection have set.
+
+    Attributes:
+        queue: the open transaction, if any.
+        watched: by database and key.
+        size: memory of all this while it is executed.
+        has_lost_watch: whether a `WATCH` had no answer, so that `EXEC` must not execute anything.
+    """
+
+    def __init__(self) -> None:
+        self.queue: Queue | None = None
+        self.watched: dict[tuple[int, bytes], Watched] = {}
+        self.size = 0
+        self.has_lost_watch = False
+
+    @property
+    def length(self) -> int:
+        """How many commands the open transaction has."""
+        return 0 if self.queue is None else self.queue.calls.count
+
+    @property
+    def kept_bytes(self) -> int:
+        """How much memory all this takes until `EXEC`."""
+        queue = self.queue
+        if queue is None:
+            return self.size
+        return self.size - queue.size + queue.local_bytes + queue.calls.kept_bytes
+
+    # ------------------------------------------------------------------ requests
+
+    def watch(self, database: int, words: list[bytes], user: str) -> Read:
+        """Returns the read by which `WATCH` learns how its keys are."""
+        had_lost_watch, self.has_lost_watch = self.has_lost_watch, True
+
+        def note(found: Sequence[tuple[int, bool]] | ErrorReply) -> Reply:
+            if isinstance(found, ErrorReply):
+                return found
+            self.has_lost_watch = had_lost_watch
+            for position, (index, exists) in enumerate(found, 1):
+                if position % PART_ITEMS == 0:
+                    pause_point()
+                key = words[position]
+                if (database, key) not in self.watched:
+                    self.watched[database, key] = Watched(database, key, index, exists)
+                    self.size += WATCHED_BYTES + len(key)
+            return OK
+
+        query = Query(INTERNAL.commands[b"WATCH"], words, database, user=user)
+        return Read(query, note, may_take_long=len(words) > MANY_READ_WORDS)
+
+    def add(self, database: int | None, words: list[bytes], size: int) -> None:
+        """Adds a command that was checked to the open transaction.
+
+        Args:
+            database: of the connection.
+            words: the command and its arguments.
+            size: of the command in memory.
+        """
+        queue = self.queue
+        assert queue is not None
+        database = queue.database_or(database)
+        if words[0] not in TRANSACTED:
+            queue.local_calls.append((queue.calls.count, database, words))
+            queue.local_bytes += size
+            words = [b"PING"]
+        elif words[0] == b"SELECT" and int(words[1]) != database:
+            database = queue.selected = int(words[1])
+        queue.calls.add(database or 0, words)
+        queue.size += size
+        self.size += size
+
+    def abort(self) -> None:
+        """Lets `EXEC` refuse the open transaction, because one of its commands was refused."""
+        assert self.queue is not None
+        self.size -= self.queue.size
+        self.queue = Queue(is_supported=True, failure=f"{_ABORTED}.")
+
+    def refuse(self, name: str, error: CommandError) -> CommandError:
+        """Takes in that the command of this name was not admitted; returns the error to answer."""
+        if name == "exec":
+            self.end()
+            return CommandError(f"Transaction discarded because of: {error}", code="EXECABORT")
+        if self.queue is not None:
+            self.abort()
+        elif name == "watch" and error.code != "NOAUTH":
+            self.has_lost_watch = True
+        return error
+
+    def take_write(self, user: str) -> Write | None:
+        """Ends the transaction, and returns the write that executes it; None if there is none."""
+        queue = self.queue
+        if queue is None or queue.failure or self.has_lost_watch:
+            return None
+        if not queue.calls.count and not self.watched:
+            return None
+        write = queue.calls.write(user, [*self.watched.values()])
+        self.end()
+        return write
+
+    def end(self) -> None:
+        """Forgets the transaction and the watched keys."""
+        self.queue = None
+        self.unwatch()
+
+    def unwatch(self) -> None:
+        """Forgets the watched keys."""
+        self.watched.clear()
+        self.size = 0
+        self.has_lost_watch = False
+
+    # ------------------------------------------------------------------ other replies
+
+    def answer(self, name: str, level: int) -> Reply:
+        """Executes a command that needs no other server.
+
+        Args:
+            name: of the command, in lower case.
+            level: of the cluster.
+
+        Raises:
+            CommandError: with the words that Redis uses.
+        """
+        match name, self.queue:
+            case "multi", None:
+                self.queue = Queue(is_supported=level > 1)
+                return OK
+            case "multi", _:
+                raise CommandError("MULTI calls can not be nested")
+            case "watch", None:
+                raise CommandError(f"{_NOT_SUPPORTED}, nor is WATCH")
+            case "watch", _:
+                raise CommandError("WATCH inside MULTI is not allowed")
+            case "unwatch", _:
+                self.unwatch()
+                return OK
+            case "discard" | "exec", None:
+                raise CommandError(f"{name.upper()} without MULTI")
+            case "discard", _:
+                self.end()
+                return OK
+            case "exec", Queue(failure=failure):
+                if self.has_lost_watch:
+                    failure = failure or f"{_ABORTED}: WATCH had no answer"
+                self.end()
+                return ErrorReply("EXECABORT", failure) if failure else []
+            case _:
+                raise AssertionError(f"{name} has no implementation")

@@ -1,0 +1,1 @@
+"""What a node measures and reports: status, metrics, slow commands, `MONITOR` and the audit log."""

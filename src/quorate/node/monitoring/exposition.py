@@ -1,0 +1,37 @@
+"""Writes metrics in the text format of Prometheus, version 0.0.4."""
+
+from collections.abc import Iterator, Mapping
+
+from quorate.node.monitoring.histogram import Histogram
+
+Value = float | Histogram
+Samples = Value | Mapping[tuple[str | int, ...], Value] | None
+"""One value, or several by the values of their labels; None if there is nothing to tell."""
+
+_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+
+
+def family_lines(
+    name: str, kind: str, meaning: str, labels: tuple[str, ...], samples: Samples
+) -> Iterator[str]:
+    """Yields the lines of one metric."""
+    yield f"# HELP {name} {meaning}"
+    yield f"# TYPE {name} {kind}"
+    if samples is None:
+        return
+    by_labels = samples if isinstance(samples, Mapping) else {(): samples}
+    for values, value in by_labels.items():
+        pairs = ",".join(
+            f'{label}="{str(text).translate(_ESCAPES)}"'
+            for label, text in zip(labels, values, strict=True)
+        )
+        braces = f"{{{pairs}}}" if pairs else ""
+        if isinstance(value, Histogram):
+            bucket = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
+            for bound_us, count in value.cumulative():
+                yield f'{bucket}le="{bound_us / 1e6}"}} {count}'
+            yield f'{bucket}le="+Inf"}} {value.count}'
+            yield f"{name}_sum{braces} {value.sum_us / 1e6}"
+            yield f"{name}_count{braces} {value.count}"
+        else:
+            yield f"{name}{braces} {int(value) if isinstance(value, bool) else value}"

@@ -1,0 +1,144 @@
+"""What a node measures: how long commands and writes to the log take, errors, and elections.
+
+Every command passes here, and a command in a pipeline takes a few microseconds in total. So
+connections only collect their answered slots, and the driver brings those of a whole turn here with
+one reading of its clock. That reading comes after the turn, so it includes the execution.
+"""
+
+from typing import Final
+
+from quorate.kv.table.definition import Command
+from quorate.node.connections.connection import Answers, Slot
+from quorate.node.monitoring.audit import describe_client
+from quorate.node.monitoring.disk_meter import DiskMeter
+from quorate.node.monitoring.histogram import Histogram
+from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents
+from quorate.node.monitoring.monitors import Monitors
+from quorate.node.monitoring.slow_log import SlowLog
+from quorate.node.parsing.parser import COMMANDS
+from quorate.node.refusals import Refusals
+from quorate.raft.ready import LogWrite
+
+_POLLED: Final = frozenset({"quorate.ask", "quorate.metrics", "quorate.status"})
+"""Pages and Prometheus send these all the time; in the slow log they would displace the others."""
+
+
+class Meter:
+    """The measurements of one node. Nothing that a node does depends on them.
+
+    Attributes:
+        answers: gets the answered requests of all connections.
+        refusals: those at a limit.
+        slow_log: for `SLOWLOG`.
+        events: for `LATENCY`.
+        monitors: the clients that have sent `MONITOR`.
+        disk: the writes to the log.
+        leader_changes: for how many terms this node has learnt of a leader.
+    """
+
+    def __init__(self) -> None:
+        self.answers = Answers()
+        self.refusals = Refusals()
+        self.slow_log = SlowLog()
+        self.events = LatencyEvents()
+        self.monitors = Monitors()
+        self.disk = DiskMeter()
+        self.leader_changes = 0
+        self._durations: list[Histogram | None] = [None] * len(COMMANDS)  # by `Command.position`
+        self._led_term = 0
+        self._date_offset_us = 0
+
+    def set_date(self, date_ms: int, now: int) -> None:
+        """Takes in what this machine's clock shows."""
+        self._date_offset_us = date_ms * 1000 - now
+
+    def date_us(self, now: int) -> int:
+        """Returns the date, in microseconds since 1970."""
+        return now + self._date_offset_us
+
+    # ------------------------------------------------------------------ commands
+
+    def replies_sent(self, slots: list[Slot], now: int) -> None:
+        """Measures the commands of `GatewayReady.answered`, and empties that list.
+
+        Calls of one command that a client has sent together are one observation.
+        """
+        first, requests = slots[0], 0
+        for slot in slots:
+            if (
+                slot.command is not first.command
+                or slot.arrived_at != first.arrived_at
+                or slot.connection is not first.connection
+            ):
+                self._observe(first, requests, now)
+                first, requests = slot, 0
+            requests += slot.requests
+            if slot.other_commands is not None:
+                requests -= len(slot.other_commands)
+                for command in slot.other_commands:
+                    self._histogram(command).add(now - slot.arrived_at)
+        self._observe(first, requests, now)
+        slots.clear()
+
+    def _observe(self, slot: Slot, requests: int, now: int) -> None:
+        if slot.command is None:
+            return
+        duration_us = now - slot.arrived_at
+        self._histogram(slot.command).add(duration_us, requests)
+        if self.events.threshold_ms:
+            self.events.note(COMMAND, duration_us=duration_us, date_us=self.date_us(now))
+        is_slow = 0 <= self.slow_log.threshold_us <= duration_us
+        if is_slow and slot.words is not None and slot.command.name not in _POLLED:
+            self.slow_log.add(
+                slot.words, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
+            )
+
+    def _histogram(self, command: Command) -> Histogram:
+        histogram = self._durations[command.position]
+        if histogram is None:
+            histogram = Histogram()
+            self._durations[command.position] = histogram
+        return histogram
+
+    def by_command(self) -> dict[str, Histogram]:
+        """Returns the durations of the commands that were called, by name in lower case."""
+        return {
+            command.name: histogram
+            for command, histogram in zip(COMMANDS.values(), self._durations, strict=True)
+            if histogram is not None
+        }
+
+    def reset_commands(self) -> None:
+        """Counts commands and their errors from 0 again."""
+        self._durations = [None] * len(COMMANDS)
+        self.answers.errors.reset()
+        self.refusals.reset()
+
+    def count_refusals(self, now: int) -> None:
+        """Takes in the refusals of a turn."""
+        if self.answers.refused:
+            for connection, command, limits in self.answers.refused:
+                client = describe_client(connection)
+                self.refusals.add(limits, command=command, client=client, now=now)
+            self.answers.refused.clear()
+
+    # ------------------------------------------------------------------ the log and Raft
+
+    def sync_began(self, write: LogWrite, now: int) -> None:
+        """Notes the beginning of a write to the log. There is one at a time."""
+        size = 0
+        for entry in write.entries:
+            size += entry.size
+        self.disk.begin_write(size, now)
+
+    def sync_ended(self, now: int) -> None:
+        """Notes that this write is durable."""
+        duration_us = self.disk.end_write(now)
+        if self.events.threshold_ms:
+            self.events.note(LOG_SYNC, duration_us=duration_us, date_us=self.date_us(now))
+
+    def note_leader(self, term: int) -> None:
+        """Notes that this node knows the leader of a term."""
+        if term != self._led_term:
+            self._led_term = term
+            self.leader_changes += 1

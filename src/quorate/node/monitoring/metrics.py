@@ -1,0 +1,370 @@
+"""`QUORATE.METRICS`: the definition of each metric."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from quorate.node.findings.catalogue import FINDINGS
+from quorate.node.findings.cluster import member_of
+from quorate.node.monitoring.exposition import Samples, family_lines
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import NodeView
+from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus, Statistics
+from quorate.replica.snapshot_taker import SnapshotTaker
+
+_ROLES = ("follower", "pre-candidate", "candidate", "leader")
+
+
+class Sources(NamedTuple):
+    """What the metrics are read from."""
+
+    view: NodeView
+    info: NodeInfo
+    statistics: Statistics
+    meter: Meter
+    taker: SnapshotTaker
+    sessions: int
+    expired_keys: int
+
+    @property
+    def status(self) -> NodeStatus:
+        return self.view.status
+
+
+class Metric(NamedTuple):
+    """One metric.
+
+    Attributes:
+        signature: its name, and the names of its labels: `name{one,other}`.
+        meaning: for people.
+        read: returns the present values.
+    """
+
+    signature: str
+    meaning: str
+    read: Callable[[Sources], Samples]
+
+    @property
+    def name(self) -> str:
+        return self.signature.partition("{")[0]
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        return tuple(self.signature.partition("{")[2].rstrip("}").replace(",", " ").split())
+
+    @property
+    def kind(self) -> str:
+        """Its type in Prometheus, which follows from the end of its name."""
+        if self.name.endswith("_total"):
+            return "counter"
+        return "histogram" if self.name.endswith("_duration_seconds") else "gauge"
+
+
+def _followers(status: NodeStatus) -> list[MemberStatus]:
+    return [member for member in status.members if member.match_index is not None]
+
+
+def _by_database(view: NodeView, column: int) -> Samples:
+    return {(n,): counts[column] for n, counts in enumerate(view.databases) if counts[0] or n == 0}
+
+
+def _seconds(milliseconds: int | None) -> float | None:
+    return None if milliseconds is None else milliseconds / 1000
+
+
+def _expiries(status: NodeStatus) -> Samples:
+    """Of certificates with the same name, such as a renewed authority, the latest one counts."""
+    by_end = sorted(status.certificates, key=lambda each: each.expires_ms)
+    return {(each.kind, each.subject): each.expires_ms // 1000 for each in by_end}
+
+
+def _findings(status: NodeStatus) -> Samples:
+    present = {each.name for each in status.findings or ()}
+    return {(each.name, each.severity): each.name in present for each in FINDINGS}
+
+
+def _member_findings(status: NodeStatus) -> Samples:
+    about = ((each.name, member_of(each)) for each in status.findings or ())
+    return {(name, member): 1 for name, member in about if member is not None}
+
+
+METRICS = (
+    Metric(
+        "quorate_finding{name,severity}",
+        "1 while this node reports that finding, else 0.",
+        lambda node: _findings(node.status),
+    ),
+    Metric(
+        "quorate_member_finding{name,member}",
+        "1 while this node reports that finding about another member, else missing.",
+        lambda node: _member_findings(node.status),
+    ),
+    # ------------------------------------------------------------------ commands and clients
+    Metric(
+        "quorate_commands_total",
+        "Commands that clients have sent to this node, refused ones too.",
+        lambda node: node.statistics.commands,
+    ),
+    Metric(
+        "quorate_command_duration_seconds{command}",
+        "Time from the arrival of an accepted command to its reply, with replication.",
+        lambda node: {(name,): each for name, each in node.meter.by_command().items()},
+    ),
+    Metric(
+        "quorate_errors_total{code}",
+        "Error replies by their first word. After UNKNOWN, a write may have been executed.",
+        lambda node: {(code,): n for code, n in node.meter.answers.errors.by_code.items()},
+    ),
+    Metric(
+        "quorate_limit_refusals_total{limit}",
+        "Commands that were refused at a limit, also inside of a transaction or a script.",
+        lambda node: {(limit,): n for limit, n in node.meter.refusals.by_limit.items()},
+    ),
+    Metric(
+        "quorate_slow_commands_total",
+        "Entries that were added to the slow log.",
+        lambda node: node.meter.slow_log.added,
+    ),
+    Metric(
+        "quorate_connected_clients",
+        "Open connections of clients.",
+        lambda node: node.status.connections,
+    ),
+    Metric(
+        "quorate_monitors",
+        "Clients that have sent MONITOR. They slow the node down.",
+        lambda node: node.meter.monitors.count,
+    ),
+    Metric(
+        "quorate_connections_total",
+        "Connections that clients have made.",
+        lambda node: node.statistics.connections,
+    ),
+    Metric(
+        "quorate_refused_connections_total",
+        "Connections that were refused at the limit on connections.",
+        lambda node: node.statistics.refused_connections,
+    ),
+    Metric(
+        "quorate_evicted_clients_total",
+        "Clients that were disconnected because they took up memory and made no progress.",
+        lambda node: node.statistics.evicted_clients,
+    ),
+    Metric(
+        "quorate_disconnects_during_write_total",
+        "Connections that ended before the reply to a plain write, which may be sent again.",
+        lambda node: node.statistics.disconnects_during_write,
+    ),
+    Metric(
+        "quorate_access_denied_total{reason}",
+        "Refused logins (auth), commands (command) and keys (key).",
+        lambda node: {(why,): node.statistics.denials[why] for why in ("auth", "command", "key")},
+    ),
+    Metric(
+        "quorate_sessions",
+        "Open sessions in the cluster, with the one that each node has for plain writes.",
+        lambda node: node.sessions,
+    ),
+    # ------------------------------------------------------------------ Raft
+    Metric(
+        "quorate_raft_role{role}",
+        "1 for the present role, 0 for the others: follower, pre-candidate, candidate, leader.",
+        lambda node: {(role,): role == node.status.role for role in _ROLES},
+    ),
+    Metric(
+        "quorate_raft_has_leader",
+        "1 if this node knows a leader. Without one it can neither read nor write.",
+        lambda node: node.status.leader is not None,
+    ),
+    Metric(
+        "quorate_raft_term",
+        "The current term, which grows with each election.",
+        lambda node: node.status.term,
+    ),
+    Metric(
+        "quorate_raft_leader_changes_total",
+        "Terms in which this node has learnt of a leader, the first after its start included.",
+        lambda node: node.meter.leader_changes,
+    ),
+    Metric(
+        "quorate_raft_last_index",
+        "The last entry of this node's log.",
+        lambda node: node.status.last_index,
+    ),
+    Metric(
+        "quorate_raft_commit_index",
+        "The last entry that this node knows to be committed.",
+        lambda node: node.status.commit_index,
+    ),
+    Metric(
+        "quorate_raft_applied_index",
+        "The last entry that this node has applied to its data.",
+        lambda node: node.status.last_applied,
+    ),
+    Metric(
+        "quorate_raft_members{kind}",
+        "Members of the cluster, as voter or learner.",
+        lambda node: {
+            ("voter",): sum(member.votes for member in node.status.members),
+            ("learner",): sum(not member.votes for member in node.status.members),
+        },
+    ),
+    Metric(
+        "quorate_raft_link_up{member}",
+        "1 if this node has a connection to that member.",
+        lambda node: {(link.to,): link.is_up for link in node.status.links},
+    ),
+    Metric(
+        "quorate_raft_follower_lag_entries{member}",
+        "On the leader: committed entries that a follower has not acknowledged.",
+        lambda node: {
+            (each.id,): max(0, node.status.commit_index - (each.match_index or 0))
+            for each in _followers(node.status)
+        },
+    ),
+    Metric(
+        "quorate_raft_follower_in_touch{member}",
+        "On the leader: 1 if a follower has answered within an election timeout.",
+        lambda node: {(each.id,): bool(each.is_in_touch) for each in _followers(node.status)},
+    ),
+    # ------------------------------------------------------------------ disk and snapshots
+    Metric(
+        "quorate_log_sync_duration_seconds",
+        "Time until a write to this node's log is durable. One write has many commands.",
+        lambda node: node.meter.disk.durations,
+    ),
+    Metric(
+        "quorate_log_written_bytes_total",
+        "Bytes of the entries that this node has written to its log.",
+        lambda node: node.meter.disk.written_bytes,
+    ),
+    Metric(
+        "quorate_log_size_bytes",
+        "Size of the log. Snapshots keep it near --max-raft-state.",
+        lambda node: node.status.raft_state_bytes,
+    ),
+    Metric(
+        "quorate_disk_free_bytes",
+        "Free space on the file system of the data directory.",
+        lambda node: node.status.disk.free_bytes,
+    ),
+    Metric(
+        "quorate_snapshots_total",
+        "Snapshots that this node has taken.",
+        lambda node: node.taker.completed,
+    ),
+    Metric(
+        "quorate_snapshot_failed",
+        "1 if there was no space for the last snapshot. The node tries again.",
+        lambda node: node.status.snapshot_has_failed,
+    ),
+    Metric(
+        "quorate_snapshot_in_progress{activity}",
+        "Snapshots that this node is taking, sending, receiving or restoring.",
+        lambda node: {
+            ("taking",): node.status.snapshot_taking is not None,
+            ("sending",): len(node.status.snapshots_sending),
+            ("receiving",): node.status.snapshot_receiving is not None,
+            ("restoring",): node.status.snapshot_restoring is not None,
+        },
+    ),
+    Metric(
+        "quorate_snapshot_lost",
+        "1 if this node cannot read its snapshot, and waits for one from the leader.",
+        lambda node: node.status.snapshot_is_lost,
+    ),
+    Metric(
+        "quorate_snapshot_size_bytes",
+        "Size of the newest snapshot; 0 without one.",
+        lambda node: node.status.snapshot_bytes,
+    ),
+    Metric(
+        "quorate_snapshot_age_seconds",
+        "By how much the data is newer than the newest snapshot; missing without one.",
+        lambda node: _seconds(node.status.snapshot_age_ms),
+    ),
+    Metric(
+        "quorate_archive_lag_seconds",
+        "With --archive: the archive may lack the writes of this last time.",
+        lambda node: _seconds(None if node.status.archive is None else node.status.archive.lag_ms),
+    ),
+    Metric(
+        "quorate_archive_failed",
+        "With --archive: 1 if this node cannot read or write the archive. It tries again.",
+        lambda node: None if node.status.archive is None else bool(node.status.archive.trouble),
+    ),
+    # ------------------------------------------------------------------ memory and keys
+    Metric(
+        "process_resident_memory_bytes",
+        "Memory of the process.",
+        lambda node: node.status.resident_bytes,
+    ),
+    Metric(
+        "quorate_data_bytes",
+        "Computed memory of all keys and values, which maxmemory limits.",
+        lambda node: node.view.data_bytes,
+    ),
+    Metric(
+        "quorate_maxmemory_bytes",
+        "The setting maxmemory; 0 for no limit.",
+        lambda node: node.view.max_memory,
+    ),
+    Metric(
+        "quorate_keys{db}",
+        "Keys in database 0, and in each other one that has any.",
+        lambda node: _by_database(node.view, 0),
+    ),
+    Metric(
+        "quorate_expiring_keys{db}",
+        "Keys with a time to live.",
+        lambda node: _by_database(node.view, 1),
+    ),
+    Metric(
+        "quorate_expired_keys_total",
+        "Expired keys that this node has freed since it started or restored a snapshot.",
+        lambda node: node.expired_keys,
+    ),
+    # ------------------------------------------------------------------ the node
+    Metric(
+        "quorate_node_info{node,cluster_id,version,build}",
+        "Always 1. The build is compiled or interpreted.",
+        lambda node: {
+            (node.status.id, node.info.cluster_id, node.info.version, node.info.build): 1
+        },
+    ),
+    Metric(
+        "quorate_level",
+        "The level of the cluster.",
+        lambda node: node.status.level,
+    ),
+    Metric(
+        "quorate_latest_level",
+        "The latest level that this node knows.",
+        lambda node: node.status.latest_level,
+    ),
+    Metric(
+        "quorate_certificate_expiry_timestamp_seconds{kind,subject}",
+        "With TLS: when a certificate (node, authority) or a list of revocations ends.",
+        lambda node: _expiries(node.status),
+    ),
+    Metric(
+        "process_cpu_seconds_total",
+        "Processor time of the process. A node can use little more than one processor.",
+        lambda node: node.info.measure_processor_s(),
+    ),
+    Metric(
+        "process_start_time_seconds",
+        "When the node started, in seconds since 1970.",
+        lambda node: node.info.started_ms / 1000,
+    ),
+)
+
+
+def describe_metrics(sources: Sources) -> str:
+    """Returns the reply."""
+    return "".join(
+        f"{line}\n"
+        for each in METRICS
+        for line in family_lines(
+            each.name, each.kind, each.meaning, each.labels, each.read(sources)
+        )
+    )

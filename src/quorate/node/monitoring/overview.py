@@ -1,0 +1,310 @@
+"""Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from quorate.codec.origin import NO_ORIGIN, Origin
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Figures, Query
+from quorate.node.cluster.comparison.comparer import Comparer
+from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.cluster.link_states import LinkStates
+from quorate.node.cluster.orders import OrderStamps
+from quorate.node.findings.tracker import FindingTracker
+from quorate.node.monitoring.disk_meter import DiskMeter
+from quorate.node.refusals import Refusals
+from quorate.node.serving.state import ServingState
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.replies import Reply
+from quorate.protocol.status import (
+    ArchiveStatus,
+    FileProblem,
+    MemberStatus,
+    NodeInfo,
+    NodeStatus,
+    SnapshotProgress,
+)
+from quorate.raft.configuration import NodeId
+from quorate.replica.replica import Replica
+from quorate.wire.cluster_identity import identity_reply
+
+_LARGE_MESSAGE_US = 3_000_000
+"""How long a large message counts as moving after one of its parts has arrived."""
+
+
+class NodeView(msgspec.Struct, frozen=True):
+    """A node at one moment.
+
+    Attributes:
+        status: of the node.
+        databases: of its own copy, by number: how many keys there are, how many expire, and their
+            mean time to live in milliseconds.
+        data_bytes: their computed memory.
+        max_memory: the limit on that; 0 for none.
+    """
+
+    status: NodeStatus
+    databases: list[tuple[int, int, int]]
+    data_bytes: int
+    max_memory: int
+
+
+class Overview:
+    """Collects what a node can say about itself.
+
+    Args:
+        replica: of this node.
+        level: of the cluster.
+        info: what does not change while the node runs.
+        comparer: of this node.
+        election_timeout_us: of this node.
+
+    Attributes:
+        info: see above.
+        stamps: for the operator's orders.
+        comparer: see above.
+        describe_archive: set by the runtime of a node that has one.
+        refusals: set by the node.
+        disk: set by the node.
+        list_file_problems: set by the runtime.
+        former_archive: set by the runtime; see `NodeStatus`.
+        acknowledge: set by the runtime; ends a finding, and returns whether the node had it.
+        read_origin: set by the node; returns the cluster's origin once that is final.
+        serving: what keeps the node from serving.
+        findings: updated with each status.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        level: ClusterLevel,
+        info: NodeInfo,
+        *,
+        comparer: Comparer,
+        election_timeout_us: int,
+    ) -> None:
+        self._level = level
+        self.info = info
+        self.stamps = OrderStamps(replica.raft, info)
+        self.comparer = comparer
+        self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
+        self.refusals = Refusals()
+        self.disk = DiskMeter()
+        self.list_file_problems: Callable[[], tuple[FileProblem, ...]] = tuple
+        self.former_archive = ""
+        self.acknowledge: Callable[[str], bool] = lambda _finding: False
+        self.serving = ServingState(info.data_id)
+        self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
+        self.findings = FindingTracker()
+        self._replica = replica
+        self._raft = replica.raft
+        self._index_at_start = replica.raft.last_index
+        self._election_timeout_us = election_timeout_us
+        self._links = LinkStates()
+
+    def link_made(self, peer: NodeId) -> None:
+        """Notes a connection over which this node sends to another one."""
+        self._links.note_made(peer)
+
+    def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
+        """Notes why there is no such connection."""
+        if self._raft.configuration.member(peer) is None:
+            self._links.forget(peer)  # the number of other nodes has no bound
+            return
+        now = self.info.read_monotonic_us()
+        self._links.note_failure(peer, trouble, now, is_refused=is_refused)
+
+    # ------------------------------------------------------------------ addresses
+
+    def client_address(self, node: int) -> str | None:
+        """Returns where clients on other machines reach a member; None if that is not known."""
+        member = self._raft.configuration.member(NodeId(node))
+        return None if member is None else _reachable(member.client_address)
+
+    @property
+    def leader_address(self) -> str | None:
+        """Where clients reach the leader, if that is known."""
+        leader = self._raft.leader
+        return None if leader is None else self.client_address(leader)
+
+    @property
+    def master_address(self) -> str | None:
+        """Where Sentinel clients are sent: here, or else to another node that leads."""
+        if not self.serving.obstacle:
+            return self.info.client_address
+        return None if self._raft.is_leader else self.leader_address
+
+    @property
+    def servers(self) -> tuple[int | str, ...]:
+        """The client addresses of the members, voters first, after the index of their entry."""
+        membership = self._raft.membership
+        if membership.committed is None:
+            return (0,)
+        addresses = (_reachable(member.client_address) for member in membership.committed.members)
+        return (membership.committed_index, *filter(None, addresses))
+
+    @property
+    def identity(self) -> Reply:
+        """The reply to `QUORATE.IDENTITY`. An empty node may yet become a part of any cluster."""
+        if self._raft.last_index == 0:
+            return None
+        level, has_leader = self._level.present, self._raft.leader is not None
+        origin = self.read_origin()
+        return identity_reply(self.info.cluster_id, origin, level=level, has_leader=has_leader)
+
+    @property
+    def majority(self) -> int:
+        """How many voters are a majority."""
+        return self._raft.configuration.majority
+
+    # ------------------------------------------------------------------ status
+
+    @property
+    def figures(self) -> Figures:
+        """Those of the data as of the last entry that has ended."""
+        state = self._replica.state
+        assert isinstance(state.machine, KeyValueMachine)
+        return state.machine.figures(is_entry_open=state.is_entry_open)
+
+    def view(self, connections: int) -> NodeView:
+        """Describes the node as it is now."""
+        figures = self.figures
+        status = self.status(connections)
+        return NodeView(status, figures.databases, figures.data_bytes, figures.max_memory)
+
+    def status(self, connections: int) -> NodeStatus:
+        """Describes the node as it is now, with this number of connected clients."""
+        facts = self._facts(connections)
+        findings = self.findings.update(facts, self.info.read_monotonic_us())
+        return msgspec.structs.replace(facts, findings=findings)
+
+    def _facts(self, connections: int) -> NodeStatus:
+        raft, info, taker = self._raft, self.info, self._replica.taker
+        figures = self.figures
+        now, moved_at = info.read_monotonic_us(), self._replica.moved_at
+        taking, receiving = taker.snapshot_under_way, raft.receiving
+        return NodeStatus(
+            id=raft.me,
+            role=raft.role_name,
+            term=raft.current_term,
+            leader=raft.leader,
+            commit_index=raft.commit_index,
+            last_applied=self._replica.state.last_applied,
+            last_index=raft.last_index,
+            last_term=raft.last_term,
+            durable_index=raft.durable_index,
+            raft_state_bytes=self._replica.raft_state_bytes,
+            snapshot_index=raft.snapshot.index,
+            snapshot_bytes=raft.snapshot_size,
+            snapshot_age_ms=self._snapshot_age_ms(),
+            snapshot_is_lost=raft.snapshot_is_lost,
+            snapshot_has_failed=taker.has_failed,
+            snapshot_taking=None
+            if taking is None
+            else SnapshotProgress(taking.index, taker.bytes_taken, size=None),
+            snapshot_receiving=None
+            if receiving is None
+            else SnapshotProgress(receiving.index, receiving.offset, receiving.size),
+            snapshot_restoring=self._restoring(),
+            snapshots_sending=tuple(
+                SnapshotProgress(sent.index, sent.offset, sent.size, to=peer)
+                for peer, sent in raft.sending.items()
+            ),
+            members=self._members(),
+            configuration_index=raft.membership.index,
+            configuration_is_committed=raft.configuration_is_committed,
+            is_transferring=raft.is_transferring,
+            order_stamp=self.stamps.issue(),
+            links=tuple(
+                self._links.describe(member.id, now)
+                for member in raft.configuration.members
+                if member.id != raft.me
+            ),
+            client_address=info.client_address,
+            peer_address=info.peer_address,
+            cluster_id=info.cluster_id,
+            cluster_identity=self.read_origin().identity,
+            predecessors=self.read_origin().predecessors,
+            abstains=raft.abstains,
+            data_id=info.data_id,
+            pid=info.pid,
+            connections=connections,
+            version=info.version,
+            build=info.build,
+            tls_mode=info.tls_mode,
+            certificates=info.list_certificates(),
+            file_problems=self.list_file_problems(),
+            archive=self.describe_archive(),
+            refusals=self.refusals.list_recent(now),
+            refused_connections=self.refusals.count_recent_connections(now),
+            disk=self.disk.describe(info.measure_free_space(), now),
+            resident_bytes=info.measure_memory(),
+            has_listen_options=info.has_listen_options,
+            is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
+            findings=(),
+            former_archive=self.former_archive,
+            client_sockets=info.client_sockets,
+            peer_sockets=info.peer_sockets,
+            election_timeout_ms=self._election_timeout_us // 1000,
+            memory_bytes=info.memory_bytes,
+            data_bytes=figures.data_bytes,
+            max_memory=figures.max_memory,
+            is_replaying=self._replica.state.last_applied
+            < min(self._index_at_start, raft.last_index),
+            clock_ms=info.read_wall_clock_ms(),
+            obstacle=self.serving.obstacle,
+            comparison=self.comparer.status(info.read_monotonic_us()),
+            quarantine=self.serving.quarantine,
+            date_ms=self._level.dates.cluster_date(now),
+            clocks=self._level.dates.clocks(now),
+            level=self._level.present,
+            latest_level=self._level.offered,
+            draft_level=self._level.levels.highest if self._level.levels.draft else 0,
+            draft=self._level.levels.draft,
+        )
+
+    def _members(self) -> tuple[MemberStatus, ...]:
+        configuration, followers = self._raft.configuration, self._raft.followers
+        return tuple(
+            MemberStatus(
+                id=member.id,
+                votes=configuration.is_voter(member.id),
+                is_promoting=member.id in configuration.promoting,
+                peer_address=member.peer_address,
+                client_address=member.client_address,
+                data_id=member.data_id,
+                match_index=None if follower is None else follower.match_index,
+                silent_ms=None if follower is None else follower.silent_us // 1000,
+                is_in_touch=None if follower is None else follower.is_in_touch,
+                answer_ms=None if follower is None else follower.answer_us // 1000,
+                latest_level=self._level.latest_of(member.id),
+                is_far_behind=follower is not None and follower.is_far_behind,
+            )
+            for member in configuration.members
+            for follower in (followers.get(member.id),)
+        )
+
+    def _snapshot_age_ms(self) -> int | None:
+        if not self._raft.snapshot_size:
+            return None
+        # The snapshot is newer than the state while it is being restored.
+        return max(0, self._replica.state.time_ms - self._raft.snapshot.time_ms)
+
+    def _restoring(self) -> SnapshotProgress | None:
+        raft = self._raft
+        if raft.snapshot_is_lost or self._replica.state.last_applied >= raft.snapshot.index:
+            return None
+        return SnapshotProgress(
+            raft.snapshot.index, self._replica.restored_bytes, raft.snapshot_size
+        )
+
+
+def _reachable(client_address: str) -> str | None:
+    """Returns the address unless it is missing or `0.0.0.0`, where clients would find themselves.
+
+    Earlier releases accepted `0.0.0.0` as a member's address.
+    """
+    if not client_address or parse_address(client_address).is_wildcard:
+        return None
+    return client_address

@@ -1,0 +1,1 @@
+"""Requests that need other nodes, from their submission to their reply."""

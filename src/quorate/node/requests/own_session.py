@@ -1,0 +1,341 @@
+"""The node's own session, with which it writes exactly once for clients without a session.
+
+The node numbers the writes of all plain connections into one ordered session and repeats those that
+are not answered, oldest first. The session executes writes in the order of their numbers, so a
+write that overtakes a lost one is refused and repeated after it. Each connection's writes therefore
+take effect in order and at most once, whatever happens to messages and leaders.
+
+A write that is not answered in time is abandoned. Its client is told that the outcome is unknown,
+or that the write was not executed if no server can have it in its log. When all earlier writes are
+settled too, the next submission acknowledges it (`acked`): from then on it cannot be executed any
+more. Before that, repeating earlier writes may still execute it, in its place.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+
+from quorate.codec.batch import (
+    OpenedSession,
+    OpenSession,
+    Operation,
+    Refusal,
+    Submission,
+    SubmissionOutcomes,
+)
+from quorate.codec.crc32c import value as crc32c
+from quorate.node.connections.connection import Slot
+from quorate.node.limits import NodeLimits
+from quorate.node.requests.records import PendingWrite, SubmittedWrites
+from quorate.node.requests.results import UNKNOWN, encode_write_reply
+from quorate.raft.configuration import NodeId
+from quorate.replica.outcomes import Completed
+from quorate.wire.resp_reply import RespVersion
+
+_MAX_SUBMISSION_BYTES = 1024 * 1024
+_INCARNATIONS_PER_BOOT = 1 << 20
+_NODE_BITS = 31
+
+
+EncodeReply = Callable[[bytes, RespVersion], bytes]
+"""Turns a reply of the state machine into one for the client."""
+
+
+class OwnSession:
+    """Numbers, submits and repeats the writes of plain connections.
+
+    Args:
+        node: id of this node.
+        boot: how often this node has started. Sessions of later boots have greater incarnations.
+        limits: the window and the pauses.
+        data_id: of the data directory, where boots are counted. A node that comes back with another
+            directory is another owner of sessions.
+        encode_reply: turns a reply of the state machine into one for the client.
+        started_s: when the process started, in seconds. After a directory was restored from a
+            backup, a boot may repeat; its session must not be taken for the earlier one, or a new
+            write would get the reply to an old one.
+    """
+
+    def __init__(
+        self,
+        node: NodeId,
+        boot: int,
+        limits: NodeLimits,
+        data_id: str = "",
+        *,
+        encode_reply: EncodeReply = encode_write_reply,
+        started_s: int = 0,
+    ) -> None:
+        self._encode_reply = encode_reply
+        self._owner = crc32c(data_id.encode()) << _NODE_BITS | node
+        self._incarnation = boot * _INCARNATIONS_PER_BOOT + started_s % (
+            _INCARNATIONS_PER_BOOT // 2
+        )
+        self._limits = limits
+        self._session: int | None = None
+        self._opening = False
+        self._queued: deque[PendingWrite] = deque()
+        self._outstanding: deque[PendingWrite] = deque()
+        self._next_seq = 1
+        self._repeat_from: int | None = None  # the number from which writes are submitted again
+        self._epoch = 0
+        self._retry_at = 0
+        self._used_at = 0
+        self._attempts: dict[int, SubmittedWrites] = {}
+        self._settled: list[Slot] = []
+
+    @property
+    def session(self) -> int | None:
+        """The id of the session; None if it is not open."""
+        return self._session
+
+    def add(self, write: PendingWrite) -> None:
+        """Queues writes of a connection."""
+        self._queued.append(write)
+
+    def move_last_to_front(self) -> None:
+        """Lets the write that was just added overtake those that have no number yet."""
+        self._queued.rotate(1)
+
+    # ------------------------------------------------------------------ submitting
+
+    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, Operation]]:
+        """Yields what to submit now. Call `submitted` with the ticket of each."""
+        if now < self._retry_at:
+            return
+        if self._session is None:
+            if not self._opening:
+                self._opening = True
+                self._incarnation += 1
+                operation = OpenSession(owner=self._owner, incarnation=self._incarnation)
+                yield SubmittedWrites(0, self._epoch, 0, ()), operation
+            return
+        for writes in _portions(self._take_unsubmitted()):
+            first, answered = writes[0].first_unanswered, len(writes[0].replies)
+            commands = [command for write in writes for command in write.commands]
+            yield (
+                SubmittedWrites(self._session, self._epoch, first, writes),
+                self._submission(first, tuple(commands[answered:])),
+            )
+            self._used_at = now
+        if now - self._used_at >= self._limits.session_keepalive_us:
+            self._used_at = now
+            attempt = SubmittedWrites(self._session, self._epoch, self._next_seq, ())
+            yield attempt, self._submission(self._next_seq, ())
+
+    def submitted(self, ticket: int, attempt: SubmittedWrites) -> None:
+        """Notes the ticket of a submission."""
+        self._attempts[ticket] = attempt
+        for write in attempt.writes:
+            write.submissions += 1
+
+    def has_submitted(self, ticket: int) -> bool:
+        """Whether this ticket belongs to a submission of this session."""
+        return ticket in self._attempts
+
+    def deadline(self) -> int | None:
+        """Returns when `take_submissions` has something, if there is a leader then."""
+        if self._session is None:
+            return None if self._opening else self._retry_at
+        has_new = bool(self._queued) and self._next_seq < self._end_of_window
+        if has_new or self._repeat_from is not None:
+            return self._retry_at
+        return max(self._retry_at, self._used_at + self._limits.session_keepalive_us)
+
+    def _submission(self, first_seq: int, commands: tuple[bytes, ...]) -> Submission:
+        assert self._session is not None
+        first = self._outstanding[0].first_unanswered if self._outstanding else self._next_seq
+        acked = first - 1
+        return Submission(self._session, acked, first_seq, commands, owner=self._owner)
+
+    def _take_unsubmitted(self) -> list[PendingWrite]:
+        writes: list[PendingWrite] = []
+        first, self._repeat_from = self._repeat_from, None
+        if first is not None:
+            writes = [each for each in self._outstanding if each.seq + len(each.commands) > first]
+        queued, outstanding = self._queued, self._outstanding
+        end_of_window = self._end_of_window
+        while queued and self._next_seq < end_of_window:
+            write = queued.popleft()
+            if write.slot.reply is not None:
+                continue
+            write.seq = self._next_seq
+            self._next_seq += len(write.commands)
+            outstanding.append(write)
+            writes.append(write)
+        return writes
+
+    @property
+    def _end_of_window(self) -> int:
+        """From this number on, writes wait for answers to earlier ones."""
+        first = self._outstanding[0].seq if self._outstanding else self._next_seq
+        return first + self._limits.own_window
+
+    # ------------------------------------------------------------------ outcomes
+
+    def completed(self, outcome: Completed, now: int) -> None:
+        """Takes in the result of a submission."""
+        attempt = self._attempts.pop(outcome.ticket)
+        match outcome.result:
+            case OpenedSession(session=session):
+                self._opening = False
+                self._session = session
+                self._next_seq = 1
+                self._used_at = now
+            case SubmissionOutcomes(outcomes=outcomes):
+                if attempt.session == self._session:
+                    self._take_outcomes(attempt, outcomes, now, from_peer=outcome.from_peer)
+            case _:
+                # A later incarnation of this node has a session: only its writes count.
+                self._opening = False
+                self._retry_at = now + self._limits.command_timeout_us
+
+    def not_proposed(self, ticket: int, now: int) -> None:
+        """Repeats a submission that reached no log, and the writes behind it."""
+        attempt = self._attempts.pop(ticket)
+        for write in attempt.writes:
+            write.submissions -= 1
+        if attempt.session == 0:
+            self._repeat(attempt)
+        elif attempt.epoch == self._epoch:  # earlier writes have outcomes of their own
+            first = self._repeat_from
+            self._repeat_from = (
+                attempt.first_seq if first is None else min(first, attempt.first_seq)
+            )
+        self._retry_at = now + self._limits.retry_delay_us
+
+    def interrupted(self, ticket: int, now: int) -> None:
+        """Repeats a submission whose outcome is unknown."""
+        self._repeat(self._attempts.pop(ticket))
+        self._retry_at = now + self._limits.retry_delay_us
+
+    def abandon(self, write: PendingWrite, refusal: bytes) -> None:
+        """Settles a write that has had its time.
+
+        Args:
+            write: the write.
+            refusal: the reply if it was not executed and never will be.
+        """
+        self._pop_answered()
+        if write.seq == 0:
+            never_executed = True
+        else:
+            # Only the first can be acknowledged at once; later ones may still be submitted.
+            never_executed = write.submissions == 0 and write is self._outstanding[0]
+        self._settle_rest(write, refusal if never_executed else UNKNOWN)
+        self._pop_answered()
+
+    def take_settled(self) -> list[Slot]:
+        """Returns the slots that got their reply since the last call."""
+        settled, self._settled = self._settled, []
+        return settled
+
+    def _take_outcomes(
+        self,
+        attempt: SubmittedWrites,
+        outcomes: tuple[bytes | Refusal, ...],
+        now: int,
+        *,
+        from_peer: bool,
+    ) -> None:
+        if Refusal.SESSION_EXPIRED in outcomes:
+            self._expire()
+            return
+        begin = 0
+        position = attempt.first_seq - attempt.writes[0].seq if attempt.writes else 0
+        for write in attempt.writes:
+            if len(write.commands) == 1 and type(reply := outcomes[begin]) is bytes:
+                slot = write.slot
+                if slot.reply is None:
+                    slot.reply = self._encode_reply(reply, slot.protocol)
+                    self._settled.append(slot)
+                begin, position = begin + 1, 0
+                continue
+            end = begin + len(write.commands) - position
+            some = outcomes[begin:end]
+            encode, protocol = self._encode_reply, write.slot.protocol
+            replies = [encode(reply, protocol) for reply in some if isinstance(reply, bytes)]
+            if len(replies) == len(write.commands):
+                self._settle(write, b"".join(replies))
+            else:
+                self._take_each(write, position, some, attempt, now, from_peer=from_peer)
+            begin, position = end, 0  # only the first write can lack answered commands
+        assert begin == len(outcomes) or not attempt.writes, "one outcome for each command"
+        self._pop_answered()
+
+    def _take_each(
+        self,
+        write: PendingWrite,
+        position: int,
+        outcomes: tuple[bytes | Refusal, ...],
+        attempt: SubmittedWrites,
+        now: int,
+        *,
+        from_peer: bool,
+    ) -> None:
+        """Takes in the outcomes of commands of one write, from this position on."""
+        for at, outcome in enumerate(outcomes, position):
+            is_answered = write.slot.reply is not None or at < len(write.replies)
+            match outcome:
+                case bytes() if at == len(write.replies):
+                    write.replies += (self._encode_reply(outcome, write.slot.protocol),)
+                case bytes() | Refusal.STALE if is_answered:
+                    pass  # STALE also follows if the write was abandoned and acknowledged
+                case Refusal.OUT_OF_ORDER | Refusal.POSTPONED:
+                    self._repeat(attempt)
+                case Refusal.BEYOND_WINDOW:
+                    self._repeat(attempt)
+                    self._retry_at = now + self._limits.retry_delay_us
+                case _:
+                    # Impossible for numbers that this node gives out. If another server says so,
+                    # the outcome is unknown.
+                    assert from_peer, f"{outcome!r} for a write that this node has numbered"
+                    write.replies += (UNKNOWN,) * (at + 1 - len(write.replies))
+        if len(write.replies) == len(write.commands):
+            self._settle(write, b"".join(write.replies))
+
+    def _repeat(self, attempt: SubmittedWrites) -> None:
+        if attempt.session == 0:
+            self._opening = False
+            self._incarnation -= 1  # the same incarnation gets the same session
+        elif attempt.epoch == self._epoch:
+            # All unanswered writes are submitted again, once for all submissions of this epoch.
+            self._repeat_from = 0
+            self._epoch += 1
+
+    def _expire(self) -> None:
+        # It can no longer be known whether these were executed. In a new session they might be
+        # executed again, so they are not repeated.
+        for write in self._outstanding:
+            self._settle_rest(write, UNKNOWN)
+        self._outstanding.clear()
+        self._session = None
+        self._epoch += 1
+        self._repeat_from = None
+
+    def _settle_rest(self, write: PendingWrite, reply: bytes) -> None:
+        """Gives this reply to all commands of a write that have none."""
+        rest = len(write.commands) - len(write.replies)
+        self._settle(write, b"".join(write.replies) + reply * rest)
+
+    def _settle(self, write: PendingWrite, reply: bytes) -> None:
+        if write.slot.reply is None:
+            write.slot.reply = reply
+            self._settled.append(write.slot)
+
+    def _pop_answered(self) -> None:
+        for writes in (self._outstanding, self._queued):
+            while writes and writes[0].slot.reply is not None:
+                writes.popleft()
+
+
+def _portions(writes: list[PendingWrite]) -> Iterator[tuple[PendingWrite, ...]]:
+    """Splits consecutive writes into submissions of bounded size."""
+    size = 0
+    begin = 0
+    for position, write in enumerate(writes):
+        size += write.slot.size
+        if size > _MAX_SUBMISSION_BYTES and position > begin:
+            yield tuple(writes[begin:position])
+            begin, size = position, write.slot.size
+    if begin < len(writes):
+        yield tuple(writes[begin:])

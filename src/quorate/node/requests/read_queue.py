@@ -1,0 +1,121 @@
+"""Answers confirmed reads from the state; they wait here while the state is busy.
+
+A read that may take long runs in slices, the encoding of its reply included. When the state is free
+again, quick reads come first, and then long ones in the order in which they began to wait.
+"""
+
+from typing import Final
+
+from quorate.kv.query import Query
+from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.requests import Read
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.replica.replica import Replica
+from quorate.wire.resp_reply import encode_reply
+
+QUICK_REPLY_BYTES: Final = 4 * 1024 * 1024
+"""A read with a larger reply is a long one, whatever its command."""
+
+
+class ReadQueue:
+    """The confirmed reads of one node.
+
+    Args:
+        replica: has the state.
+        memory: counts the requests.
+        active: gets the connections, by id, for which something can be done now.
+    """
+
+    def __init__(
+        self, replica: Replica[Query, Reply], memory: ClientMemory, active: dict[int, Connection]
+    ) -> None:
+        self._replica = replica
+        self._jobs = replica.jobs
+        self._memory = memory
+        self._active = active
+        self._quick: dict[int, Connection] = {}
+        self._long: dict[int, Connection] = {}
+        self._running: Slot | None = None
+        self._reply = b""
+        self._last_served = 0  # the connection of the last long read
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no read runs or waits."""
+        return not (self._quick or self._long) and self._running is None
+
+    def answer(self, slot: Slot, now: int) -> bool:
+        """Gives a read its reply, or returns False and activates its connection later."""
+        read, connection = slot.read, slot.connection
+        assert read is not None
+        if not read.may_take_long:
+            if self._jobs.is_busy:
+                self._quick[connection.id] = connection
+                return False
+            if self._answer_at_once(slot, read):
+                return True
+        if not self._jobs.may_read:
+            if slot is not self._running:
+                self._long[connection.id] = connection
+            return False
+        self._running, self._last_served = slot, connection.id
+        self._jobs.read(self._execute_running, now)
+        if self._jobs.is_busy:
+            return False
+        self._set_reply(slot, self._take_reply())
+        return True
+
+    def begin_turn(self) -> None:
+        """Settles a long read that has ended, and activates the waiting connections."""
+        if self._jobs.is_busy or self.is_empty:
+            return
+        slot = self._running
+        if slot is not None:
+            reply = self._take_reply()
+            if not slot.connection.is_gone:
+                self._set_reply(slot, reply)
+                slot.connection.settle(slot)
+                self._active[slot.connection.id] = slot.connection
+        ordered = self._quick | self._long | self._active
+        if self._last_served in ordered:
+            ordered[self._last_served] = ordered.pop(self._last_served)
+        self._quick, self._long = {}, {}
+        self._active.clear()
+        self._active.update(ordered)
+
+    def forget(self, connection: Connection) -> None:
+        """Removes a client that has disconnected."""
+        self._quick.pop(connection.id, None)
+        self._long.pop(connection.id, None)
+
+    def _answer_at_once(self, slot: Slot, read: Read) -> bool:
+        """Answers a quick read; returns False if it is a long one, because its reply is large."""
+        query: object = read.query  # an embedded machine has queries of its own
+        if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
+            limited = Query(
+                query.command, query.words, query.database, QUICK_REPLY_BYTES, query.user
+            )
+            result = self._replica.query(limited)
+            if type(result) is ErrorReply and result.text.startswith("reply exceeds"):
+                slot.read = Read(query, read.reply, may_take_long=True)
+                return False
+        else:
+            result = self._replica.query(read.query)
+        self._set_reply(slot, encode_reply(read.reply(result), slot.protocol))
+        return True
+
+    def _execute_running(self) -> None:
+        slot = self._running
+        assert slot is not None
+        read = slot.read
+        assert read is not None
+        self._reply = encode_reply(read.reply(self._replica.query(read.query)), slot.protocol)
+
+    def _take_reply(self) -> bytes:
+        reply, self._reply, self._running = self._reply, b"", None
+        return reply
+
+    def _set_reply(self, slot: Slot, reply: bytes) -> None:
+        slot.reply = reply
+        self._memory.pending_bytes -= slot.size

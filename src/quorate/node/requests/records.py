@@ -1,0 +1,75 @@
+"""What a node keeps about requests under way: records without logic."""
+
+from quorate.node.connections.connection import Slot
+from quorate.node.connections.requests import Read
+
+
+class PendingWrite:
+    """Writes of one plain connection that arrived together. They are submitted together.
+
+    Attributes:
+        slot: gets the replies.
+        commands: encoded for the state machine.
+        seq: number of the first command in the session; 0 before it has one.
+        submissions: how many submissions may have put the commands into a log.
+        replies: to the first commands, as far as they are known.
+    """
+
+    __slots__ = ("commands", "replies", "seq", "slot", "submissions")
+
+    def __init__(self, slot: Slot, commands: list[bytes]) -> None:
+        self.slot = slot
+        self.commands = commands
+        self.seq = 0
+        self.submissions = 0
+        self.replies: tuple[bytes, ...] = ()
+
+    @property
+    def first_unanswered(self) -> int:
+        """The number of the first command without a known reply."""
+        return self.seq + len(self.replies)
+
+
+class SubmittedWrites:
+    """One submission of consecutive writes; without writes, it opens or keeps the session.
+
+    Attributes:
+        session: id of the session.
+        epoch: of the session; see `OwnSession._repeat`.
+        first_seq: number of the first command. Earlier commands of the first write are answered.
+        writes: the writes.
+    """
+
+    def __init__(
+        self, session: int, epoch: int, first_seq: int, writes: tuple[PendingWrite, ...]
+    ) -> None:
+        self.session = session
+        self.epoch = epoch
+        self.first_seq = first_seq
+        self.writes = writes
+
+
+class PendingRead:
+    """A read that may not be answered yet.
+
+    Attributes:
+        ticket: at the replica.
+        slot: gets the reply.
+        read: the request.
+        reserved_bytes: for the reply, if the read runs with a write.
+    """
+
+    __slots__ = ("read", "reserved_bytes", "slot", "ticket")
+
+    def __init__(self, ticket: int, slot: Slot, read: Read, reserved_bytes: int = 0) -> None:
+        self.ticket = ticket
+        self.slot = slot
+        self.read = read
+        self.reserved_bytes = reserved_bytes
+
+
+class PendingQuestion:
+    """A command that another member is to answer."""
+
+    def __init__(self, ticket: int) -> None:
+        self.ticket = ticket

@@ -1,0 +1,51 @@
+"""Commands that a node passes on to another member, for clients that cannot reach that member.
+
+An operator's machine may reach only one node of the cluster. Through that node it can read the
+status of the others, and send commands to the leader.
+"""
+
+from quorate.node.connections.connection import Slot
+from quorate.node.connections.requests import Question
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.wire.resp_reply import encode_reply
+
+MAX_QUESTIONS = 8
+"""Commands passed on at the same time; each takes a connection. Further ones are refused."""
+
+_TOO_MANY = ErrorReply("TRYAGAIN", f"not now: {MAX_QUESTIONS} other commands are being passed on")
+_NO_ANSWER = ErrorReply("TRYAGAIN", "the other member has not answered in time")
+
+
+class Questions:
+    """The commands that other members have not answered yet."""
+
+    def __init__(self) -> None:
+        self._asked: dict[int, Slot] = {}
+        self._new: list[tuple[int, Question]] = []
+        self._settled: list[Slot] = []
+
+    def add(self, ticket: int, question: Question, slot: Slot) -> None:
+        """Adds a command; its reply goes to this slot."""
+        self._asked[ticket] = slot
+        if len(self._asked) > MAX_QUESTIONS:
+            self.answer(ticket, _TOO_MANY)
+        else:
+            self._new.append((ticket, question))
+
+    def take_new(self) -> list[tuple[int, Question]]:
+        """Returns the commands to pass on now, with their tickets."""
+        new, self._new = self._new, []
+        return new
+
+    def answer(self, ticket: int, reply: Reply = _NO_ANSWER) -> Slot | None:
+        """Answers a command; returns its slot, or None if it was answered before."""
+        slot = self._asked.pop(ticket, None)
+        if slot is not None:
+            slot.reply = encode_reply(reply, slot.protocol)
+            self._settled.append(slot)
+        return slot
+
+    def take_settled(self) -> list[Slot]:
+        """Returns the slots that got their reply since the last call."""
+        settled, self._settled = self._settled, []
+        return settled

@@ -1,0 +1,135 @@
+"""Results of writes and of calls on sessions, as replies to clients.
+
+The Clerk has an exception for each error code; docs/reference/protocol.md lists them.
+"""
+
+from typing import Final
+
+from quorate.codec.batch import (
+    OpenedSession,
+    OperationResult,
+    Outcome,
+    Refusal,
+    RefusedSession,
+    SubmissionOutcomes,
+)
+from quorate.kv.errors import UNDONE, MalformedError
+from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.wire.resp_reply import (
+    OK,
+    RespVersion,
+    encode_array,
+    encode_error,
+    encode_integer,
+    encode_reply,
+)
+
+UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been executed, once")
+NOT_EXECUTED = encode_error(
+    "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
+)
+BEHIND_TOO_MUCH_WORK = encode_error(
+    "NOTEXECUTED",
+    "it may be slow, and an earlier command of its pipeline has reached max-work-ms",
+)
+REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
+QUARANTINED = encode_error(
+    "NOTLEADER", "this node is quarantined, because it differs from the others: use another one"
+)
+READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
+_UNDONE = UNDONE.encode()
+_ABORTED = b"-EXECABORT " + _UNDONE
+
+_SMALL_INTEGERS: Final = [encode_integer(number) for number in range(128)]
+"""MessagePack stores each of these as the one byte with its value."""
+
+
+def encode_not_leader(leader_address: str | None) -> bytes:
+    """Encodes the refusal of a server that neither leads nor forwards.
+
+    Args:
+        leader_address: where clients reach the leader, if that is known.
+    """
+    return encode_error("NOTLEADER", leader_address or "no leader is known")
+
+
+_REFUSALS = {
+    Refusal.STALE: encode_error(
+        "STALE", "this number is at or below the acknowledged ones and will not be executed"
+    ),
+    Refusal.SESSION_EXPIRED: encode_error(
+        "SESSIONEXPIRED", "there is no such session; open a new one with QUORATE.SESSION"
+    ),
+    Refusal.BEYOND_WINDOW: encode_error(
+        "WINDOW", "too many replies of this session are unacknowledged; raise <acked> first"
+    ),
+    Refusal.MISMATCH: encode_error(
+        "MISMATCH", "this number was used for a different command in this session"
+    ),
+    Refusal.OUT_OF_ORDER: encode_error("NOTEXECUTED", "a write before this one is missing"),
+    Refusal.TOO_MANY_SESSIONS: encode_error(
+        "TOOMANYSESSIONS", "all sessions are in use; try again in a minute"
+    ),
+    Refusal.SUPERSEDED: encode_error("NOTEXECUTED", "a later session of this owner exists"),
+    Refusal.POSTPONED: encode_error("NOTEXECUTED", "other writes have used up its entry"),
+}
+
+
+def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
+    """Turns the state machine's reply to a write into a reply to the client.
+
+    The reply may come from another server. If it makes no sense, the outcome is unknown.
+    """
+    if reply == OK_REPLY:
+        return OK
+    if len(reply) == 1 and reply[0] < len(_SMALL_INTEGERS):
+        return _SMALL_INTEGERS[reply[0]]
+    try:
+        decoded = decode_reply(reply)
+    except MalformedError:
+        return UNKNOWN
+    return encode_reply(decoded, version)
+
+
+def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
+    """Encodes the outcome of one command of a session."""
+    if isinstance(outcome, Refusal):
+        return _REFUSALS[outcome]
+    return encode_write_reply(outcome, version)
+
+
+def encode_batch_result(
+    result: SubmissionOutcomes, errors: dict[int, bytes], version: RespVersion
+) -> bytes:
+    """Encodes how many leading commands of a batch have replies, and these replies.
+
+    Errors of the session never stand among them, for a script can answer with any error. If the
+    first command has one, it is the whole reply.
+    """
+    replies: list[bytes] = []
+    for position, outcome in enumerate(result.outcomes):
+        if isinstance(outcome, Refusal) or (outcome == DROPPED_REPLY and position not in errors):
+            if not replies:
+                return encode_outcome(outcome, version)
+            break
+        replies.append(errors.get(position) or encode_write_reply(outcome, version))
+    return encode_array([encode_integer(len(replies)), *replies])
+
+
+def encode_call_result(result: OperationResult, version: RespVersion) -> bytes:
+    """Encodes the result of `ONCE` or `QUORATE.SESSION`."""
+    match result:
+        case OpenedSession(session=session):
+            return encode_integer(session)
+        case RefusedSession(reason=reason):
+            return _REFUSALS[reason]
+        case SubmissionOutcomes(outcomes=outcomes):
+            return _without_execabort(encode_outcome(outcomes[0], version))
+
+
+def _without_execabort(reply: bytes) -> bytes:
+    """Gives an undone transaction the code of its reason: older Clerks repeat after `EXECABORT`."""
+    if not reply.startswith(_ABORTED):
+        return reply
+    reason = reply[len(_ABORTED) :]
+    return b"-" + reason if reason.startswith(b"OOM ") else b"-ERR " + _UNDONE + reason

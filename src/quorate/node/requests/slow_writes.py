@@ -1,0 +1,134 @@
+"""Bounds the slow writes that a node has under way, so that other writes do not wait for them all.
+
+A node's writes take effect in the order in which it has submitted them. So of those that may take
+long, it submits only as many as are expected to fit into the share of one entry; further ones wait
+in the backlogs of their connections. Quick ones, slow ones, and those that have not run yet have a
+*lane* each, and never wait for another lane. What is expected follows from earlier runs
+(`ScriptNotes`). Where that proves wrong, the writes behind wait, and time out at worst.
+"""
+
+from collections import OrderedDict
+from typing import Final
+
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Query
+from quorate.kv.work import ENTRY_STEPS
+from quorate.node.connections.connection import Slot
+from quorate.protocol.replies import Reply
+from quorate.replica.replica import Replica
+
+MAX_WRITES_PER_LANE: Final = 64
+"""Bounds the harm when a script that has always been quick becomes slow."""
+_LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
+_SLOW_STEPS: Final = ENTRY_STEPS // 8
+
+
+class _Lane:
+    def __init__(self) -> None:
+        self.steps = 0
+        self.waiting: OrderedDict[Slot, tuple[int, ...]] = OrderedDict()
+
+    def has_room(self, steps: int) -> bool:
+        return not self.steps or self.steps + steps <= ENTRY_STEPS
+
+
+class SlowWrites:
+    """The requests of one node that have `cost_keys`.
+
+    Attributes:
+        running: those under way, each with its lane and its expected steps; read-only.
+        waiting: the others, each the first of its backlog; read-only.
+    """
+
+    def __init__(self, replica: Replica[Query, Reply]) -> None:
+        self.running: dict[Slot, tuple[_Lane, int]] = {}
+        self.waiting: dict[Slot, _Lane] = {}
+        self._replica = replica
+        self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
+        self._deferred = _Lane()  # admits none
+
+    def admit(self, slot: Slot, cost_keys: tuple[int, ...]) -> bool:
+        """Returns whether a request begins now. If not, `take_admitted` will return it."""
+        if slot in self.waiting:
+            return False
+        lane, steps = self._estimate(cost_keys)
+        if not lane.waiting and lane.has_room(steps):
+            self._start(slot, lane, steps)
+            return True
+        self._queue(slot, lane, cost_keys)
+        return False
+
+    def defer(self, slot: Slot, cost_keys: tuple[int, ...]) -> None:
+        """Lets a request that was just admitted wait until `end_deferral`."""
+        self.remove(slot)
+        self._queue(slot, self._deferred, cost_keys)
+
+    def end_deferral(self, slot: Slot) -> None:
+        """Lets a request wait in its lane again, if it is deferred."""
+        cost_keys = self._deferred.waiting.pop(slot, None)
+        if cost_keys is not None:
+            self._queue(slot, self._estimate(cost_keys)[0], cost_keys)
+
+    def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
+        """Whether these calls together are expected to be quick."""
+        return self._estimate(cost_keys)[0] is self._quick
+
+    def are_negligible(self, cost_keys: tuple[int, ...]) -> bool:
+        """Whether these are no scripts, and have lately been as quick as any other command."""
+        estimates, total = self._estimates, 0
+        for key in cost_keys:
+            total += estimates.get(key, ENTRY_STEPS)
+            if key >= 0 or total > _LEAST_STEPS:
+                return False
+        return True
+
+    def take_admitted(self) -> list[Slot]:
+        """Returns the waiting requests that begin now."""
+        admitted: list[Slot] = []
+        for lane in (self._quick, self._slow, self._new):
+            while lane.waiting:
+                slot, cost_keys = next(iter(lane.waiting.items()))
+                fitting, steps = self._estimate(cost_keys)
+                if fitting is self._slow and lane is not fitting:  # it has proved slow meanwhile
+                    self.remove(slot)
+                    if self.admit(slot, cost_keys):
+                        admitted.append(slot)
+                elif lane.has_room(steps):
+                    self.remove(slot)
+                    self._start(slot, lane, steps)
+                    admitted.append(slot)
+                else:
+                    break
+        return admitted
+
+    def remove(self, slot: Slot) -> None:
+        """Forgets a request, if it is throttled."""
+        if slot in self.running:
+            lane, steps = self.running.pop(slot)
+            lane.steps -= steps
+        elif slot in self.waiting:
+            del self.waiting.pop(slot).waiting[slot]
+            slot.connection.is_throttled = False
+
+    def _queue(self, slot: Slot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
+        lane.waiting[slot], self.waiting[slot] = cost_keys, lane
+        slot.connection.is_throttled = True
+
+    def _start(self, slot: Slot, lane: _Lane, steps: int) -> None:
+        lane.steps += steps
+        self.running[slot] = lane, steps
+
+    @property
+    def _estimates(self) -> dict[int, int]:
+        machine = self._replica.state.machine
+        assert isinstance(machine, KeyValueMachine)
+        return machine.script_notes.estimates
+
+    def _estimate(self, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
+        estimates, total = self._estimates, 0
+        for key in cost_keys:
+            steps = estimates.get(key)
+            if steps is None:
+                return self._new, ENTRY_STEPS
+            total += max(steps, _LEAST_STEPS)
+        return self._slow if total > _SLOW_STEPS else self._quick, total

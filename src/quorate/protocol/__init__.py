@@ -1,0 +1,1 @@
+"""What clients and nodes share: replies, addresses, feature levels and the status of a node."""

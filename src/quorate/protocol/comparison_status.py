@@ -1,0 +1,58 @@
+"""What a node says about the comparison of its replica."""
+
+import msgspec
+
+
+class DifferenceStatus(msgspec.Struct, frozen=True):
+    """A place at which this node differs from others.
+
+    Attributes:
+        kind: `replies` or `contents`.
+        index: of the entry.
+        nodes: those others.
+    """
+
+    kind: str
+    index: int
+    nodes: tuple[int, ...]
+
+    def __str__(self) -> str:
+        what = "replies to entry" if self.kind == "replies" else "contents at index"
+        nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
+        return f"its {what} {self.index} differ from those of {nodes}"
+
+
+class ComparisonStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The comparison, as one node sees it.
+
+    Attributes:
+        replies_index: the last entry at which it has compared replies with another member.
+        period_s: of rounds; 0 if there are no periodic ones.
+        proposed_index: the last round that it has begun as the present leader.
+        round_index: of the latest round that it has applied; 0 if there was none since its start.
+        round_state: see `RoundState`; empty without a round.
+        digest: of its contents at that index, in hexadecimal; empty unless it is done.
+        overdue_ms: for how long its contents were not compared, if that is far too long; else 0.
+        undecided: its first difference from a serving node on which no majority agrees.
+    """
+
+    replies_index: int
+    period_s: int
+    proposed_index: int
+    round_index: int
+    round_state: str
+    digest: str
+    overdue_ms: int
+    undecided: DifferenceStatus | None
+
+
+class Quarantine(msgspec.Struct, frozen=True):
+    """Why a node does not serve its data.
+
+    Attributes:
+        cause: a clause such as "its data differs from that of nodes 1 and 3 at index 812".
+        since_ms: what the machine's clock showed then, in milliseconds since 1970; 0 if unknown.
+    """
+
+    cause: str
+    since_ms: int = 0

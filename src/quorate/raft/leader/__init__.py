@@ -1,0 +1,1 @@
+"""What only a leader does and knows. Begin with `leader`."""

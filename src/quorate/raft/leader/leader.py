@@ -1,0 +1,682 @@
+"""A leader's state and rules (Figure 2, "Rules for Servers: Leaders").
+
+It exists only while the server leads.
+"""
+
+from collections.abc import Set as AbstractSet
+
+from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.deadlines import earliest
+from quorate.raft.entry import Entry, EntryKind
+from quorate.raft.leader.catching_up import CatchingUp
+from quorate.raft.leader.leadership_transfer import LeadershipTransfer
+from quorate.raft.leader.progress import Progress
+from quorate.raft.leader.reads import ReadRounds
+from quorate.raft.leader.snapshot_transfer import (
+    MAX_PATIENCE,
+    MAX_REMEMBERED_PIECES,
+    SnapshotTransfer,
+)
+from quorate.raft.leader.spares import Spares
+from quorate.raft.messages import (
+    AppendEntries,
+    AppendEntriesAnswer,
+    InstallSnapshot,
+    InstallSnapshotAnswer,
+    SnapshotNeeded,
+    TimeoutNow,
+)
+from quorate.raft.outbox import Outbox
+from quorate.raft.persistence import Persistence
+from quorate.raft.ready import ChunkToSend, FollowerState
+from quorate.raft.records import Read
+from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
+
+STANDSTILL_TIMEOUTS = MAX_PATIENCE * MAX_REMEMBERED_PIECES
+"""A follower without progress for this many append timeouts is not waited for.
+
+An answer to a piece of a snapshot that takes longer does not count anyway.
+"""
+
+
+class Leader:
+    """Replicates the log to the followers.
+
+    Args:
+        me: id of this server.
+        settings: timeouts and limits.
+        persistence: the log. The leader only appends to it (Raft §5.3).
+        outbox: takes requests.
+        now: when this server was elected, in microseconds.
+        time_ms: cluster time then; 0 if it has stood still since the last entry.
+        carrying: servers to which a large message is on its way. No request to them counts as lost
+            meanwhile.
+        quarantined_peers: servers that must not be the successor.
+
+    Attributes:
+        reads: waiting for confirmation.
+        progress: of each other member.
+        transfer: leadership being handed over, if it is.
+        lacks_date: whether cluster time has stood still, and no entry has told the date since.
+        is_quarantined: see `Raft.quarantine`.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        *,
+        settings: Settings,
+        persistence: Persistence,
+        outbox: Outbox,
+        now: int,
+        time_ms: int = 0,
+        carrying: AbstractSet[NodeId] = frozenset(),
+        quarantined_peers: AbstractSet[NodeId] = frozenset(),
+    ) -> None:
+        self._me = me
+        self._carrying = carrying
+        self._quarantined_peers = quarantined_peers
+        self._settings = settings
+        self._large_entry_bytes = settings.large_entry_bytes
+        self._persistence = persistence
+        self._outbox = outbox
+        self._elected_at = now
+        self.lacks_date = time_ms == 0 or persistence.log.lacks_date
+        self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
+        self._wanted_index = 0
+        self._spares = Spares(settings.spare_delay_us)
+        self.reads = ReadRounds()
+        self.progress: dict[NodeId, Progress] = {}
+        self._catching_up: dict[NodeId, CatchingUp] = {}
+        self._meet_members(now)
+        self.transfer: LeadershipTransfer | None = None
+        self.is_quarantined = False
+
+    # ------------------------------------------------------------------ the log
+
+    def time_ms(self, now: int) -> int:
+        """Returns cluster time. It never goes back, and no wall clock can move it."""
+        return self._time_at_election_ms + (now - self._elected_at) // 1000
+
+    def reached_at(self, time_ms: int) -> int:
+        """Returns when cluster time reaches this, in microseconds."""
+        return self._elected_at + (time_ms - self._time_at_election_ms) * 1000
+
+    def append(
+        self,
+        kind: EntryKind,
+        now: int,
+        *,
+        data: bytes = b"",
+        configuration: Configuration | None = None,
+    ) -> Entry:
+        """Appends a new entry, stamped with cluster time."""
+        entry = Entry(
+            index=self._persistence.log.last_index + 1,
+            term=self._persistence.current_term,
+            time_ms=self.time_ms(now),
+            kind=kind,
+            data=data,
+            configuration=configuration,
+        )
+        self._persistence.append((entry,))
+        if kind is EntryKind.DATA:
+            self._spares.begin_period(entry.index, self.progress, self._configuration, now)
+        else:
+            self._spares.end_period()
+        return entry
+
+    def match_index_of(self, node: NodeId) -> int:
+        """Returns up to where a server's durable log equals the leader's.
+
+        For the leader itself that is what its own disk holds, because it writes in parallel with
+        its followers (dissertation §10.2.1).
+        """
+        if node == self._me:
+            return self._persistence.durable_index
+        return self.progress[node].match_index
+
+    # ------------------------------------------------------------------ the members (§4)
+
+    @property
+    def _configuration(self) -> Configuration:
+        return self._persistence.log.configuration
+
+    def change(self, configuration: Configuration, now: int) -> Entry:
+        """Appends a configuration, which this server uses from now on (dissertation §4.1)."""
+        entry = self.append(EntryKind.CONFIGURATION, now, configuration=configuration)
+        self._meet_members(now)
+        return entry
+
+    def _meet_members(self, now: int) -> None:
+        """Keeps one `Progress` for each other member."""
+        configuration, last_index = self._configuration, self._persistence.log.last_index
+        first_id = self._outbox.next_id
+        known = self.progress
+        self.progress = {
+            member.id: known.get(member.id)
+            or Progress(next_index=last_index + 1, now=now, first_id=first_id)
+            for member in configuration.members
+            if member.id != self._me
+        }
+        self._catching_up = {
+            node: self._catching_up.get(node) or CatchingUp(last_index=last_index, now=now)
+            for node in configuration.promoting
+            if node != self._me
+        }
+
+    def learner_to_promote(self, now: int) -> NodeId | None:
+        """Returns a learner whose log has caught up; None if there is none."""
+        for node, rounds in self._catching_up.items():
+            if rounds.has_caught_up(now, self._settings.election_timeout_us):
+                return node
+        return None
+
+    def _is_in_touch(self, progress: Progress, now: int) -> bool:
+        """Whether a follower has answered within an election timeout and its link still exists."""
+        silent_us = now - progress.last_contact_at
+        return silent_us < self._settings.election_timeout_us and not progress.is_cut_off
+
+    def followers(self, now: int) -> dict[NodeId, FollowerState]:
+        """Returns what is known of each other member."""
+        return {
+            node: FollowerState(
+                match_index=progress.match_index,
+                silent_us=now - progress.last_contact_at,
+                is_in_touch=self._is_in_touch(progress, now),
+                is_far_behind=progress.is_far_behind or progress.needed_index > 0,
+                answer_us=progress.answer_time_us,
+            )
+            for node, progress in self.progress.items()
+        }
+
+    def successor(self, now: int) -> NodeId | None:
+        """Returns the able voter with the longest log; None if there is none.
+
+        A voter that is far behind in applying its log comes last: it could not answer for a while.
+        """
+        able = [
+            node
+            for node, follower in self.followers(now).items()
+            if self._configuration.is_voter(node)
+            and follower.is_able
+            and node not in self._quarantined_peers
+        ]
+        prompt = [node for node in able if not self._applies_late(self.progress[node])]
+        return max(prompt or able, key=self.match_index_of, default=None)
+
+    def _applies_late(self, progress: Progress) -> bool:
+        """Whether the entries that a follower has yet to apply span an election timeout."""
+        log, first = self._persistence.log, progress.applied_index + 1
+        if not 1 < first < progress.match_index:
+            return False
+        if first < log.first_index:
+            return progress.match_index >= log.first_index
+        (oldest,) = log.slice(first, first)
+        (newest,) = log.slice(progress.match_index, progress.match_index)
+        return 1000 * (newest.time_ms - oldest.time_ms) > self._settings.election_timeout_us
+
+    # ------------------------------------------------------------------ handing over (§3.10)
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether this leader accepts no proposals, because another server is to lead."""
+        return self.transfer is not None or self.is_quarantined
+
+    def begin_transfer(self, to: NodeId, now: int) -> None:
+        """Hands leadership over to another voter as soon as its log is as long as the leader's."""
+        expires_at = now + self._settings.election_timeout_us
+        self.transfer = LeadershipTransfer(to, expires_at=expires_at)
+        self._spares.end_period()
+
+    def expire_transfer(self, now: int) -> None:
+        """Goes on leading if the transfer has timed out."""
+        if self.transfer is not None and self.transfer.expires_at <= now:
+            self.transfer = None
+
+    def link_changed(self, peer: NodeId, *, up: bool) -> None:
+        """Repeats requests that a link has lost, and waits for no successor that is cut off."""
+        progress = self.progress[peer]
+        progress.restart()
+        progress.is_cut_off = not up
+        self._spares.end_period()
+        if self.transfer is not None and self.transfer.to == peer and not up:
+            self.transfer = None
+
+    def carrying(self, peer: NodeId) -> None:
+        """Stops timing a follower's answer: a large message is on its way, and delays it."""
+        if peer in self.progress:
+            self.progress[peer].timed_id = 0
+
+    def delivered(self, peer: NodeId, now: int) -> None:
+        """Takes in that everything sent to a follower has arrived."""
+        if peer in self.progress:
+            self.progress[peer].delivered(now, self._settings.append_timeout_us)
+
+    def sign_of_life(self, peer: NodeId, now: int) -> None:
+        """Takes in that a follower is receiving or sending a large message."""
+        if peer in self.progress:
+            self.progress[peer].last_contact_at = now
+            self.progress[peer].is_cut_off = False
+
+    def send_timeout_now(self, to: NodeId) -> None:
+        """Tells another voter to stand for election at once."""
+        request = TimeoutNow(self._outbox.take_id(), self._persistence.current_term)
+        self._outbox.send(to, request)
+
+    def _hand_over_if_possible(self, now: int) -> None:
+        self._spares.end_period()
+        to = self.successor(now)
+        # A new leader takes all followers for able, also one that will never answer.
+        if to is not None and self.match_index_of(to) == self._persistence.log.last_index:
+            self.begin_transfer(to, now)
+
+    def _advance_transfer(self) -> None:
+        transfer, last_index = self.transfer, self._persistence.log.last_index
+        if transfer is None or transfer.is_sent:
+            return
+        if self.match_index_of(transfer.to) == last_index:
+            transfer.is_sent = True
+            self.send_timeout_now(transfer.to)
+
+    # ------------------------------------------------------------------ sending
+
+    @property
+    def has_to_send(self) -> bool:
+        """Whether `send_pending` may send anything, apart from timers, or reads wait."""
+        if self.reads.wait or self.is_handing_over or self._catching_up or self._wanted_index:
+            return True
+        return any(self._is_to_send_to(peer, progress) for peer, progress in self.progress.items())
+
+    def _is_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
+        if self._needs_snapshot(progress) or progress.last_sent_at is None:
+            return True
+        if progress.awaits_commit_index:
+            return True
+        if peer in self._spares.nodes:
+            return False
+        max_in_flight = self._settings.max_appends_in_flight
+        return self._may_lack_entries(progress) and progress.may_send(max_in_flight)
+
+    def send_pending(self, commit_index: int, now: int) -> None:
+        """Sends each follower the entries that it lacks, as its window allows, or a heartbeat."""
+        if self.is_quarantined and self.transfer is None:
+            self._hand_over_if_possible(now)
+        self._advance_transfer()
+        self._spares.expire(commit_index, now)
+        for peer, progress in self.progress.items():
+            if peer not in self._carrying:
+                progress.expire(now)
+            if self._needs_snapshot(progress):
+                self._send_chunk(peer, progress, now)
+            else:
+                progress.transfer = None
+                if peer not in self._spares.nodes:
+                    self._send_entries(peer, progress, commit_index, now)
+            if self._heartbeat_is_due(progress, now) or progress.awaits_commit_index:
+                self._send_heartbeat(peer, progress, commit_index, now)
+        if self.reads.is_under_way:
+            asks_all = self.reads.take_asking_all(now)
+            for peer in self._to_be_asked_for_confirmation(now, asks_all=asks_all):
+                self._send_heartbeat(peer, self.progress[peer], commit_index, now)
+
+    def send_to_spares(self, commit_index: int, now: int) -> None:
+        """Sends the entries that spare followers lack, before a snapshot replaces them."""
+        if self._spares.nodes:
+            self._spares.end_period()
+            self.send_pending(commit_index, now)
+
+    def deadline(self) -> int | None:
+        """Returns when something has to be sent or counts as lost; None without followers."""
+        due = self._spares.until if self.transfer is None else self.transfer.expires_at
+        for peer, progress in self.progress.items():
+            if progress.last_sent_at is not None:
+                heartbeat = progress.last_sent_at + self._settings.heartbeat_interval_us
+                due = earliest(due, heartbeat)
+            if peer not in self._carrying:
+                due = earliest(due, progress.deadline())
+        if self.reads.is_under_way:
+            due = earliest(due, self.reads.ask_all_at)
+        return due
+
+    def _send_entries(self, peer: NodeId, progress: Progress, commit_index: int, now: int) -> None:
+        log = self._persistence.log
+        while self._may_lack_entries(progress) and progress.may_send(
+            self._settings.max_appends_in_flight
+        ):
+            previous = progress.next_index - 1
+            previous_term = log.term_at(previous)
+            assert previous_term is not None, "else it needs a snapshot"
+            entries: tuple[Entry, ...] = ()
+            if progress.next_index <= log.last_index:
+                entries = log.slice_bytes(progress.next_index, self._settings.max_append_bytes)
+            extra_us = 0
+            if entries and len(entries[-1].data) > self._large_entry_bytes:
+                extra_us = len(entries[-1].data) // SLOWEST_DISK_BYTES_PER_US
+            request_id = self._outbox.take_id()
+            self._outbox.send(
+                peer,
+                AppendEntries(
+                    id=request_id,
+                    term=self._persistence.current_term,
+                    prev_log_index=previous,
+                    prev_log_term=previous_term,
+                    leader_commit=commit_index,
+                    entries=entries,
+                    time_ms=self.time_ms(now),
+                ),
+            )
+            progress.sent(
+                request_id,
+                prev_log_index=previous,
+                last_index=previous + len(entries),
+                expires_at=now + self._settings.append_timeout_us + extra_us,
+                extra_us=extra_us,
+            )
+            reaches = min(commit_index, previous + len(entries))
+            self._note_sent(progress, request_id, commit_index=reaches, now=now)
+
+    def _may_lack_entries(self, progress: Progress) -> bool:
+        # Without new entries too, as long as no answer has shown that the logs match. An empty
+        # request finds out, so that "all followers eventually store all log entries" (§5.3) even if
+        # nothing is ever proposed again.
+        if progress.next_index <= self._persistence.log.last_index:
+            return True
+        return progress.probing and progress.next_index > progress.match_index + 1
+
+    def _needs_snapshot(self, progress: Progress) -> bool:
+        # "the leader must occasionally send snapshots to followers that lag behind. This happens
+        # when the leader has already discarded the next log entry that it needs to send" (§7).
+        if progress.needed_index:
+            return True
+        return progress.next_index <= self._persistence.log.start.index
+
+    def _send_chunk(self, peer: NodeId, progress: Progress, now: int) -> None:
+        """Sends the next piece of a snapshot, if there is one and no piece is on its way."""
+        newest, size = self._persistence.log.snapshot, self._persistence.snapshot_size
+        if size == 0 or newest.index < progress.needed_index or self.is_quarantined:
+            progress.transfer = None
+            return
+        transfer = progress.transfer
+        if transfer is None:
+            transfer = progress.transfer = SnapshotTransfer(newest, size)
+            if progress.acknowledged_id:
+                progress.advanced_at = progress.last_contact_at
+        is_carried = peer in self._carrying and transfer.expires_at is not None
+        if is_carried or not transfer.may_send(now):
+            return
+        # Use a newer snapshot if none of the older one has arrived, if the older one was removed or
+        # does not cover what the follower needs, or if it seems to be gone from the disk earlier
+        # than expected: a snapshot that arrived too late to be of use has taken its place.
+        oldest_of_use = max(self._persistence.previous_index, progress.needed_index)
+        index = transfer.snapshot.index
+        if index < newest.index and (
+            transfer.offset == 0 or index < oldest_of_use or transfer.is_stuck
+        ):
+            transfer.replace(newest, size)
+        request_id = self._outbox.take_id()
+        request = InstallSnapshot(
+            id=request_id,
+            term=self._persistence.current_term,
+            snapshot=transfer.snapshot,
+            size=transfer.size,
+            offset=transfer.offset,
+            data=b"",
+        )
+        length = min(self._settings.max_chunk_bytes, transfer.size - transfer.offset)
+        self._outbox.send_chunk(ChunkToSend(peer, request, length, transfer.is_doubted))
+        transfer.sent(request_id, length, now=now, timeout_us=self._settings.append_timeout_us)
+
+    def _send_heartbeat(
+        self, peer: NodeId, progress: Progress, commit_index: int, now: int
+    ) -> None:
+        # A heartbeat continues where the logs are known to match, so it cannot conflict and needs
+        # no slot. It tells the follower as much of the commit index as is safe.
+        log = self._persistence.log
+        previous = max(progress.match_index, log.start.index)
+        previous_term = log.term_at(previous)
+        assert previous_term is not None
+        request_id = self._outbox.take_id()
+        self._outbox.send(
+            peer,
+            AppendEntries(
+                id=request_id,
+                term=self._persistence.current_term,
+                prev_log_index=previous,
+                prev_log_term=previous_term,
+                leader_commit=commit_index,
+                entries=(),
+                time_ms=self.time_ms(now),
+            ),
+        )
+        self._note_sent(progress, request_id, commit_index=min(commit_index, previous), now=now)
+
+    def _note_sent(
+        self, progress: Progress, request_id: int, *, commit_index: int, now: int
+    ) -> None:
+        progress.last_sent_at = now
+        progress.last_sent_id = request_id
+        if not progress.timed_id:
+            progress.timed_id, progress.timed_at = request_id, now
+        progress.commit_index_sent = max(progress.commit_index_sent, commit_index)
+
+    def _heartbeat_is_due(self, progress: Progress, now: int) -> bool:
+        if progress.last_sent_at is None:
+            return True
+        return now >= progress.last_sent_at + self._settings.heartbeat_interval_us
+
+    def _to_be_asked_for_confirmation(self, now: int, *, asks_all: bool) -> list[NodeId]:
+        """Returns the followers to ask for the round of reads, without those already asked.
+
+        These are only as many as a majority needs, the quickest first. If that takes long, all are
+        asked. A follower that did not answer the last heartbeats is probably unreachable; the next
+        heartbeat asks it anyway.
+        """
+        first_id, configuration = self.reads.first_id, self._configuration
+        lacking = configuration.majority - configuration.is_voter(self._me)
+        unasked: list[tuple[int, NodeId]] = []
+        for peer, progress in self.progress.items():
+            silent_us = now - progress.last_contact_at
+            is_silent = silent_us > 2 * self._settings.heartbeat_interval_us
+            if progress.is_cut_off or is_silent or not configuration.is_voter(peer):
+                continue
+            if progress.last_sent_id >= first_id:
+                lacking -= 1
+            else:
+                unasked.append((progress.answer_time_us, peer))
+        soonest_first = [peer for _, peer in sorted(unasked)]
+        return soonest_first if asks_all else soonest_first[: max(lacking, 0)]
+
+    # ------------------------------------------------------------------ answers
+
+    def receive_answer(
+        self, peer: NodeId, answer: AppendEntriesAnswer, commit_index: int, now: int
+    ) -> None:
+        """Takes in a follower's answer to AppendEntries of this term."""
+        progress = self._progress_of(peer, answer.id)
+        if progress is None or answer.match_index > self._persistence.log.last_index:
+            return
+        self._note_contact(progress, answer.id, now)
+        if answer.success:
+            was_probing, was_far_behind = progress.probing, progress.is_far_behind
+            matched = progress.match_index
+            progress.succeeded(answer.id, match_index=answer.match_index)
+            progress.applied_index = answer.applied_index
+            if progress.match_index > matched:
+                progress.advanced_at = now
+            found = was_probing and not progress.probing
+            ends_round = was_far_behind and not progress.is_far_behind
+            if found or ends_round:
+                self._begin_round(progress, commit_index)
+            self._note_catching_up(peer, progress, now)
+        else:
+            progress.failed(answer.id, next_index=self._next_index_after_conflict(answer))
+        if answer.id == progress.acknowledged_id:
+            progress.needed_index = 0
+
+    def receive_snapshot_answer(
+        self, peer: NodeId, answer: InstallSnapshotAnswer, commit_index: int, now: int
+    ) -> None:
+        """Takes in a follower's answer to a piece of a snapshot."""
+        progress = self._progress_of(peer, answer.id)
+        if progress is None:
+            return
+        self._note_contact(progress, answer.id, now)
+        if progress.transfer is None:
+            return
+        offset = progress.transfer.offset
+        index = progress.transfer.answered(answer.id, answer.next_offset)
+        if index or progress.transfer.offset > offset:
+            progress.advanced_at = now
+        if index:
+            progress.installed(index)
+            self._begin_round(progress, commit_index)
+            self._note_catching_up(peer, progress, now)
+
+    def receive_snapshot_needed(self, peer: NodeId, answer: SnapshotNeeded, now: int) -> None:
+        """Takes in that a follower has lost its snapshot. Only its newest answer counts."""
+        progress = self._progress_of(peer, answer.id)
+        if progress is None:
+            return
+        self._note_contact(progress, answer.id, now)
+        if answer.id == progress.acknowledged_id:
+            if not progress.needed_index:
+                progress.restart()
+            progress.needed_index = answer.index
+            if answer.index > self._persistence.log.snapshot.index:
+                self._wanted_index = max(self._wanted_index, answer.index)
+
+    def give_up_transfers_of(self, index: int) -> None:
+        """Stops sending the snapshot of this index, which is damaged."""
+        for progress in self.progress.values():
+            if progress.transfer is not None and progress.transfer.snapshot.index == index:
+                progress.transfer = None
+
+    def take_wanted_index(self, handed_out: int) -> int:
+        """Returns the index that a new snapshot has to cover for a waiting follower, or 0.
+
+        Args:
+            handed_out: how much a snapshot can cover now. A follower that needs more asks again
+                later.
+        """
+        index, self._wanted_index = self._wanted_index, 0
+        return index if index <= handed_out else 0
+
+    def _begin_round(self, progress: Progress, commit_index: int) -> None:
+        """Begins a round in which a follower that lacks much gets everything committed by now.
+
+        "Much" is more than the log keeps after a snapshot: if a snapshot were taken now, the
+        follower would need that snapshot.
+        """
+        log, lacks_from = self._persistence.log, progress.match_index + 1
+        if lacks_from >= log.first_index and log.has_more_than(
+            self._settings.trailing_bytes, first=lacks_from, last=commit_index
+        ):
+            progress.round_end = commit_index
+
+    def brings_up_a_follower(self, now: int) -> bool:
+        """Whether a follower that is far behind makes progress."""
+        patience_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
+        return any(
+            progress.is_far_behind
+            and progress.advanced_at is not None
+            and now - progress.advanced_at <= patience_us
+            for progress in self.progress.values()
+        )
+
+    def _progress_of(self, peer: NodeId, request_id: int) -> Progress | None:
+        """Returns the progress of the member that was sent this request; None if there is none.
+
+        An answer to a request with a lower id belongs to an earlier server with the same node id.
+        An answer to a request that was not sent yet would count for everything sent until then.
+        """
+        progress = self.progress.get(peer)
+        if progress is None or not progress.first_id <= request_id < self._outbox.next_id:
+            return None
+        return progress
+
+    def _note_catching_up(self, peer: NodeId, progress: Progress, now: int) -> None:
+        if peer in self._catching_up:
+            self._catching_up[peer].advance(
+                progress.match_index,
+                last_index=self._persistence.log.last_index,
+                now=now,
+                limit_us=self._settings.election_timeout_us,
+            )
+
+    def _note_contact(self, progress: Progress, request_id: int, now: int) -> None:
+        progress.last_contact_at = now
+        progress.is_cut_off = False
+        progress.acknowledged_id = max(progress.acknowledged_id, request_id)
+        if 0 < progress.timed_id <= request_id:
+            progress.answer_time_us = now - progress.timed_at
+            progress.timed_id = 0
+
+    def _next_index_after_conflict(self, answer: AppendEntriesAnswer) -> int:
+        """Returns where the logs may match, by the follower's hints (Raft §5.3, fast backtracking).
+
+        If the leader has entries of the conflicting term, that is after the last of them. Otherwise
+        it is where the follower's entries of that term begin, so that one answer skips a whole
+        term.
+        """
+        if answer.conflict_term:
+            mine = self._persistence.log.last_index_of_term(answer.conflict_term)
+            if mine is not None:
+                return mine + 1
+        return answer.conflict_index
+
+    # ------------------------------------------------------------------ its majority
+
+    def begin_read_round(self, commit_index: int, now: int) -> None:
+        """Begins a round for the waiting reads, unless one is under way.
+
+        Args:
+            commit_index: covers an entry of the leader's own term (§6.4).
+            now: the present time.
+        """
+        self.reads.begin(
+            read_index=commit_index,
+            first_id=self._outbox.next_id,
+            ask_all_at=now + self._settings.heartbeat_interval_us // 10,
+        )
+
+    def is_confirmed_by_request_of(self, peer: NodeId) -> bool:
+        """Whether a follower's request proves that this server led when the request was sent.
+
+        The follower had not voted in a newer term by then, and this server has not by now. If every
+        majority contains one of the two, no other server was elected. The follower must have
+        answered this leader before: after that, no request can arrive from an earlier server with
+        the same id and other data.
+        """
+        if peer not in self.progress or not self.progress[peer].acknowledged_id:
+            return False
+        return self._configuration.is_majority((self._me, peer))
+
+    def expects_read(self, peer: NodeId, read_index: int, now: int) -> None:
+        """Makes sure that a follower with a waiting read soon learns how much is committed."""
+        if peer in self.progress:
+            progress = self.progress[peer]
+            progress.commit_index_awaited = max(progress.commit_index_awaited, read_index)
+            if peer in self._spares.nodes:
+                self._spares.pause(now)
+
+    def take_confirmed_reads(self) -> list[Read]:
+        """Returns the reads that may be served at `reads.read_index`."""
+        if not self.reads.is_under_way:
+            return []
+        return self.reads.take_confirmed(self._acknowledged_id())
+
+    def _acknowledged_id(self) -> int:
+        # The greatest id such that a majority has answered that request or a later one.
+        return self._configuration.majority_value(
+            lambda node: (
+                self._outbox.next_id if node == self._me else self.progress[node].acknowledged_id
+            )
+        )
+
+    def has_contact(self, now: int) -> bool:
+        """Whether a majority answered within the last election timeout (dissertation §6.2)."""
+        last_contact = self._configuration.majority_value(
+            lambda node: now if node == self._me else self.progress[node].last_contact_at
+        )
+        return now - last_contact < self._settings.election_timeout_us

@@ -1,0 +1,206 @@
+"""What a leader knows of one follower's log, and the flow of AppendEntries to it.
+
+As long as the follower needs no snapshot there are two states, as in the dissertation's
+pipelining (§10.2.2):
+
+* probing: the leader does not know where the logs match. One request at a time, until one
+  succeeds.
+* pipelining: the logs match up to `match_index`, and the leader sends on without waiting, up to
+  a number of unanswered requests. `next_index` runs ahead of the answers.
+
+A request that was not answered in time, or that failed, leads back to probing. A slot is free
+again when its answer comes or its own timer ends, whatever becomes of the call that carried it.
+
+A follower that is far behind is *brought up*: it gets a snapshot if it needs one, and then takes in
+the log in rounds (dissertation §4.2.1), each of which ends with what was committed when it began.
+When little is left after a round, it is up.
+"""
+
+from quorate.raft.deadlines import earliest
+from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
+from quorate.raft.records import SentAppend
+
+MAX_EXPIRED_PROBES = 8
+"""Of the requests that search for a match and have timed out, the latest ones are remembered."""
+
+
+class Progress:
+    """One follower, as its leader sees it.
+
+    Args:
+        next_index: where to begin; one behind the leader's last entry.
+        now: the present time.
+        first_id: the id that the leader's next request will have.
+
+    Attributes:
+        first_id: answers to requests with lesser ids are not this follower's. They may be of one
+            that was a member under the same id, and had other data.
+        match_index: the log is known to be durable at the follower and equal up to here.
+        applied_index: what the follower has last said of its state machine; 0 if nothing.
+        next_index: the first entry to send next.
+        probing: see the module header.
+        acknowledged_id: the greatest id of a request of this leader that was answered in its
+            term. The follower acknowledged the leader some time after it was sent.
+        last_contact_at: when an answer last came, in microseconds.
+        is_cut_off: its link was lost, and nothing was heard since.
+        last_sent_at: when anything was last sent, in microseconds; None before that.
+        last_sent_id: the id of the last request that was sent.
+        answer_time_us: how long its last answer took, of those that were timed: one at a time.
+        timed_id: the request whose answer is timed; 0 if none is under way.
+        timed_at: when that was sent.
+        commit_index_sent: the commit index that it takes over from what was sent, if that arrives.
+        commit_index_awaited: a read that it serves waits until it has taken over this one.
+        needed_index: the follower's own snapshot is lost, and it has asked for one that covers
+            at least this; 0 if not.
+        transfer: a snapshot on its way to it.
+        round_end: where the round ends that it is in, or was in last; see the module header.
+        advanced_at: when it last got further, with pieces or with entries, or answered before a
+            transfer began; None if it never did.
+    """
+
+    def __init__(self, *, next_index: int, now: int, first_id: int) -> None:
+        self.first_id = first_id
+        self.match_index = 0
+        self.applied_index = 0
+        self.next_index = next_index
+        self.probing = True
+        self.acknowledged_id = 0
+        self.last_contact_at = now
+        self.is_cut_off = False
+        self.last_sent_at: int | None = None
+        self.last_sent_id = 0
+        self.answer_time_us = 0
+        self.timed_id = 0
+        self.timed_at = 0
+        self.commit_index_sent = 0
+        self.commit_index_awaited = 0
+        self.needed_index = 0
+        self.transfer: SnapshotTransfer | None = None
+        self.round_end = 0
+        self.advanced_at: int | None = None
+        self._slots: dict[int, SentAppend] = {}
+        self._large_id = 0  # the unanswered request with a large entry
+        self._expired_probes: dict[int, SentAppend] = {}
+
+    @property
+    def is_far_behind(self) -> bool:
+        """Whether it needs a snapshot or much of the log. It may have stopped making progress."""
+        return self.transfer is not None or self.match_index < self.round_end
+
+    @property
+    def awaits_commit_index(self) -> bool:
+        """Whether a read waits for a commit index that nothing on its way tells the follower."""
+        return self.commit_index_sent < self.commit_index_awaited <= self.match_index
+
+    def may_send(self, max_in_flight: int) -> bool:
+        """Whether another AppendEntries with entries may be sent now."""
+        return len(self._slots) < (1 if self.probing or self._large_id else max_in_flight)
+
+    def sent(
+        self,
+        request_id: int,
+        *,
+        prev_log_index: int,
+        last_index: int,
+        expires_at: int,
+        extra_us: int = 0,
+    ) -> None:
+        """Notes an AppendEntries with the entries up to `last_index`.
+
+        Args:
+            request_id: of the request.
+            prev_log_index: of the request.
+            last_index: of its entries.
+            expires_at: when it counts as lost.
+            extra_us: how much of that time is for a large entry; 0 if it has none.
+        """
+        self._slots[request_id] = SentAppend(prev_log_index, expires_at, extra_us)
+        if extra_us:
+            self._large_id = request_id
+        if not self.probing:
+            self.next_index = last_index + 1
+
+    def earliest_expiry(self) -> int | None:
+        """Returns when the oldest unanswered request counts as lost, in microseconds."""
+        if not self._slots:
+            return None
+        return next(iter(self._slots.values())).expires_at
+
+    def deadline(self) -> int | None:
+        """Returns when something unanswered has to be sent again, in microseconds."""
+        expiry = self.earliest_expiry()
+        return expiry if self.transfer is None else earliest(expiry, self.transfer.expires_at)
+
+    def expire(self, now: int) -> None:
+        """Continues after the last known match if a request was lost."""
+        earliest = self.earliest_expiry()
+        if earliest is not None and earliest <= now:
+            if self.probing:
+                # If all answers come too late and none counted, the search would never end.
+                probes = [*self._expired_probes.items(), *self._slots.items()]
+                self._expired_probes = dict(probes[-MAX_EXPIRED_PROBES:])
+            self._go_back()
+
+    def delivered(self, now: int, timeout_us: int) -> None:
+        """Notes that everything sent has arrived, so that the time for the answers begins now."""
+        for slot in self._slots.values():
+            slot.expires_at = now + timeout_us + slot.extra_us
+        if self.transfer is not None:
+            self.transfer.delivered(now, timeout_us)
+
+    def restart(self) -> None:
+        """Forgets unanswered requests and continues after `match_index`."""
+        self._go_back()
+        self.timed_id = 0
+        if self.transfer is not None:
+            self.transfer.restart()
+
+    def _go_back(self) -> None:
+        # If no match is known yet, the search continues where it was.
+        self._slots.clear()
+        self._large_id = 0
+        self.commit_index_sent = 0
+        if not self.probing:
+            self.probing = True
+            self.next_index = self.match_index + 1
+
+    def succeeded(self, request_id: int, *, match_index: int) -> None:
+        """Takes in up to where the follower's log is durable and equal to the leader's.
+
+        That stays true for the whole term, so it counts even if the request has timed out.
+        """
+        answered_in_time = self._slots.pop(request_id, None) is not None
+        if request_id == self._large_id:
+            self._large_id = 0
+        self.match_index = max(self.match_index, match_index)
+        self.next_index = max(self.next_index, self.match_index + 1)
+        if answered_in_time:
+            self.probing = False
+
+    def installed(self, index: int) -> None:
+        """Takes in that the follower has a durable snapshot up to `index`."""
+        self.match_index = max(self.match_index, index)
+        self.next_index = max(self.next_index, self.match_index + 1)
+        if self.needed_index <= index:
+            self.needed_index = 0
+        if self.transfer is not None and self.transfer.snapshot.index <= index:
+            self.transfer = None
+
+    def failed(self, request_id: int, *, next_index: int) -> None:
+        """Takes in that the follower has no matching entry for this request.
+
+        Args:
+            request_id: if that request has timed out, the answer changes nothing, unless the
+                search is still where that request was.
+            next_index: where to try next, by the answer's hints.
+        """
+        slot = self._slots.get(request_id)
+        if slot is None:
+            slot = self._expired_probes.get(request_id)
+            if slot is None or not self.probing or slot.prev_log_index != self.next_index - 1:
+                return
+        self._expired_probes.clear()
+        self._slots.clear()
+        self._large_id = 0
+        self.probing = True
+        self.next_index = max(self.match_index + 1, min(next_index, slot.prev_log_index))

@@ -1,0 +1,77 @@
+"""Spare followers: those that a majority does not need get new entries a little later, together.
+
+Each request costs a follower a wake-up and a sync, and the leader two system calls. With three
+servers the leader and one follower commit an entry, so the other one can save most of that.
+
+Time is divided into *periods* of `spare_delay_us`. One begins with an entry that closely follows
+another, and the slowest followers are spare until it ends. Then they get all its entries, as if a
+slow line had delayed them. So safety does not depend on anything here.
+
+If the first entry of a period is not committed at its end, a disk or a line is slow, and the spare
+followers might have helped. Then none is spare for `PAUSE_US`.
+"""
+
+from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.leader.progress import Progress
+
+PAUSE_US = 200_000
+"""How long all followers get entries at once after a delay has done harm."""
+
+
+class Spares:
+    """The followers of one leader that get no entries for now.
+
+    Args:
+        delay_us: the length of a period; 0 if no follower is ever spare.
+
+    Attributes:
+        nodes: the spare followers.
+        until: when the period ends; None if there is none.
+    """
+
+    def __init__(self, delay_us: int) -> None:
+        self.nodes: list[NodeId] = []
+        self.until: int | None = None
+        self._delay_us = delay_us
+        self._first_index = 0
+        self._paused_until = 0
+        self._lone_from = 0  # a later entry would probably be the only one of its period
+
+    def begin_period(
+        self, index: int, followers: dict[NodeId, Progress], configuration: Configuration, now: int
+    ) -> None:
+        """Begins a period with a new entry, unless there is one or a follower does not keep up."""
+        is_lone, self._lone_from = now >= self._lone_from, now + self._delay_us
+        if not self._delay_us or is_lone or self.until is not None or now < self._paused_until:
+            return
+        voters: list[tuple[int, NodeId]] = []
+        for node, progress in followers.items():
+            if not configuration.is_voter(node):
+                continue
+            if progress.probing or progress.is_far_behind or progress.next_index < index:
+                return
+            unanswered_us = now - progress.timed_at if progress.timed_id else 0
+            voters.append((max(progress.answer_time_us, unanswered_us), node))
+        voters.sort(reverse=True)
+        count = len(configuration.voters) - configuration.majority
+        self.nodes = [node for _, node in voters[:count]]
+        if self.nodes:
+            self.until, self._first_index = now + self._delay_us, index
+
+    def expire(self, commit_index: int, now: int) -> None:
+        """Ends the period if its time is over."""
+        if self.until is None or now < self.until:
+            return
+        if commit_index < self._first_index:
+            self.pause(now)
+        else:
+            self.end_period()
+
+    def end_period(self) -> None:
+        """Lets all followers get the entries that they lack."""
+        self.nodes, self.until = [], None
+
+    def pause(self, now: int) -> None:
+        """Ends the period, and begins none for a while."""
+        self.end_period()
+        self._paused_until = now + PAUSE_US

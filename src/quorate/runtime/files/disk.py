@@ -1,0 +1,246 @@
+"""The real disk: a directory of the file system, locked for one process.
+
+macOS, which is for development, has neither fdatasync nor posix_fallocate, and needs `F_FULLFSYNC`
+to sync the disk itself.
+"""
+
+import contextlib
+import errno
+import fcntl
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from types import TracebackType
+from typing import Self
+
+from quorate.runtime.files.system_errors import advice_on, cause_of
+from quorate.storage.errors import (
+    DirectoryAccessError,
+    DirectoryInUseError,
+    DiskFailedError,
+    DiskFullError,
+    NoDataError,
+    StorageError,
+)
+
+_ZEROS = bytes(1024 * 1024)
+_CANNOT_ALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
+"""With these errors a file system says that it cannot preallocate. Written zeros do it too."""
+
+if sys.platform == "darwin":
+
+    def _sync(descriptor: int) -> None:
+        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+
+    _sync_data = _sync
+
+    def _allocate(descriptor: int, offset: int, length: int) -> bool:  # noqa: ARG001 - as below
+        """Does nothing: the zeros that are written take the space."""
+        return False
+else:
+    _sync = os.fsync
+    _sync_data = os.fdatasync
+
+    def _allocate(descriptor: int, offset: int, length: int) -> bool:
+        """Takes the space at once, in one piece if possible; returns whether it could."""
+        try:
+            os.posix_fallocate(descriptor, offset, length)
+        except OSError as error:
+            if error.errno not in _CANNOT_ALLOCATE:
+                raise
+            return False
+        return True
+
+
+class DirectoryFile:
+    """A `File` of a `DirectoryDisk`."""
+
+    def __init__(self, descriptor: int, path: str) -> None:
+        self._descriptor = descriptor
+        self._path = path
+        self._is_truncated = False
+
+    @property
+    def size(self) -> int:
+        return os.fstat(self._descriptor).st_size
+
+    def read_all(self) -> bytes:
+        return self.read_at(0, self.size)
+
+    def read_at(self, offset: int, length: int) -> bytes:
+        chunks: list[bytes] = []
+        end = offset + length
+        with _translated(self._path, "read"):
+            while offset < end:
+                chunk = os.pread(self._descriptor, end - offset, offset)
+                if not chunk:
+                    break
+                chunks.append(chunk)
+                offset += len(chunk)
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
+
+    def write_at(self, offset: int, data: bytes) -> None:
+        try:  # here and in `sync`, `_translated` would take 6 % of a leader's time
+            written = os.pwrite(self._descriptor, data, offset)
+            while written < len(data):
+                written += os.pwrite(self._descriptor, data[written:], offset + written)
+        except OSError as error:
+            raise _storage_error(error, self._path, "write to") from error
+
+    def truncate(self, size: int) -> None:
+        assert size <= self.size
+        with _translated(self._path, "truncate"):
+            os.ftruncate(self._descriptor, size)
+        self._is_truncated = True
+
+    def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
+        offset = self.size
+        if offset >= size:
+            return
+        with _translated(self._path, "preallocate"):
+            is_allocated = _allocate(self._descriptor, offset, size - offset)
+        if is_allocated and is_lazy:
+            return
+        # The first write to an allocated block changes the file's metadata, which preallocation is
+        # meant to save. So zeros are written now.
+        while offset < size:
+            self.write_at(offset, _ZEROS[: size - offset])
+            offset += len(_ZEROS)
+
+    def sync(self) -> None:
+        try:
+            if self._is_truncated:
+                # By POSIX, fdatasync need not write metadata that reading does not need, such as a
+                # smaller size.
+                _sync(self._descriptor)
+            else:
+                _sync_data(self._descriptor)
+        except OSError as error:
+            raise _storage_error(error, self._path, "sync") from error
+        self._is_truncated = False
+
+    def close(self) -> None:
+        os.close(self._descriptor)
+
+
+class DirectoryDisk:
+    """A `Disk` in a directory, which is locked until `close`.
+
+    The lock (flock on the directory) ends with the process, however that ends.
+
+    Args:
+        path: the directory.
+        create: creates the directory and its parents if it does not exist.
+        is_read_only: opens files only for reading, so that they need not be writable.
+
+    Raises:
+        DirectoryInUseError: another process, or another part of this one, has it open.
+        NoDataError: it does not exist.
+        DirectoryAccessError: it is no directory, or this user may not use it.
+    """
+
+    def __init__(
+        self, path: str | os.PathLike[str], *, create: bool = False, is_read_only: bool = False
+    ) -> None:
+        self._open_flags = os.O_RDONLY if is_read_only else os.O_RDWR
+        self._path = Path(path).absolute()
+        try:
+            if create:
+                _make_directory(self._path)
+            self._descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
+        except FileNotFoundError as error:
+            raise NoDataError(self.location(""), "does not exist") from error
+        except FileExistsError as error:  # a file has its name
+            not_a_directory = NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
+            raise _storage_error(not_a_directory, self.location(""), "use") from error
+        except OSError as error:
+            raise _storage_error(error, self.location(""), "use") from error
+        try:
+            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            os.close(self._descriptor)
+            if isinstance(error, BlockingIOError):
+                raise DirectoryInUseError(self.location("")) from error
+            # NFS locks only files that are open for writing, which a directory cannot be.
+            refused = OSError(errno.ENOLCK, error.strerror)
+            raise DirectoryAccessError(
+                self.location(""), "lock", cause_of(error), advice_on(refused) or ""
+            ) from error
+
+    def close(self) -> None:
+        """Unlocks the directory, whose files must be closed before."""
+        os.close(self._descriptor)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        exception_type: type[BaseException] | None,
+        exception: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    def location(self, name: str) -> str:
+        return str(self._path / name)
+
+    def names(self) -> list[str]:
+        with _translated(self.location(""), "list"):
+            return sorted(path.name for path in self._path.iterdir())
+
+    def create(self, name: str) -> DirectoryFile:
+        return self._open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL, "create")
+
+    def open(self, name: str) -> DirectoryFile:
+        return self._open(name, self._open_flags, "open")
+
+    def rename(self, old: str, new: str) -> None:
+        with _translated(self.location(old), "rename"):
+            (self._path / old).rename(self._path / new)
+
+    def remove(self, name: str) -> None:
+        with _translated(self.location(name), "remove"):
+            (self._path / name).unlink()
+
+    def sync_directory(self) -> None:
+        with _translated(self.location(""), "sync"):
+            os.fsync(self._descriptor)
+
+    def _open(self, name: str, flags: int, action: str) -> DirectoryFile:
+        location = self.location(name)
+        with _translated(location, action):
+            descriptor = os.open(location, flags, 0o640)
+        return DirectoryFile(descriptor, location)
+
+
+def _make_directory(path: Path) -> None:
+    """Creates the directory and its parents, and syncs each name in the directory above it."""
+    if path.is_dir():
+        return
+    _make_directory(path.parent)
+    path.mkdir(mode=0o750)
+    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def _translated(location: str, action: str) -> Iterator[None]:
+    """Turns an error of the system into the typed error that it means."""
+    try:
+        yield
+    except OSError as error:
+        raise _storage_error(error, location, action) from error
+
+
+def _storage_error(error: OSError, location: str, action: str) -> StorageError:
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        return DiskFullError(location, action, is_quota=error.errno == errno.EDQUOT)
+    advice = advice_on(error)
+    if advice is not None:
+        return DirectoryAccessError(location, action, cause_of(error), advice)
+    return DiskFailedError(location, action, cause_of(error))

@@ -1,0 +1,1 @@
+"""Names, ports and TCP connections of the operating system."""

@@ -1,0 +1,1 @@
+"""A server process: sockets, disk, clock and signals around a node. Begin with `driver`."""

@@ -1,0 +1,190 @@
+"""Decides when a node lists and writes the archive.
+
+One node *writes*, once a second. The others *stand by*: they list the archive every few seconds,
+and begin to write if it still lacks entries that they had before the wait. A writer that finds
+pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed, and
+the leader may be of a release that knows no archive.
+"""
+
+import asyncio
+import contextlib
+import logging
+import sys
+
+from quorate.archive.archive import Archive
+from quorate.node.node import Node
+from quorate.protocol.status import ArchiveStatus
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.server.archiving.attempts import Attempts
+from quorate.server.archiving.log_copier import LogCopier
+from quorate.server.archiving.loss_watch import LossWatch
+from quorate.server.archiving.memory_keeper import MemoryKeeper
+from quorate.server.archiving.settings import (
+    FINAL_WRITE_TIMEOUT_S,
+    STANDBY_S,
+    WRITE_S,
+    WRITER_LISTING_S,
+    ArchiveSettings,
+)
+from quorate.server.archiving.snapshot_copier import SnapshotCopier
+from quorate.server.process.setup import report_failure
+from quorate.storage.store import Store
+
+log = logging.getLogger("quorate")
+
+_POLL_S = 0.1
+
+
+class Archiver:
+    """Keeps the archive up to date with one node, between `start` and `stop`.
+
+    Args:
+        settings: of the archive.
+        node: its log is read and held.
+        store: its data directory.
+        keeper: has its memory of the archive.
+    """
+
+    def __init__(
+        self, settings: ArchiveSettings, node: Node, store: Store, keeper: MemoryKeeper
+    ) -> None:
+        self._node = node
+        self._raft = node.raft
+        self._data_id = store.identity.data_id
+        archive = Archive(settings.store, store.identity.cluster_id)
+        self._keeper = keeper
+        keeper.use_location(archive.location)
+        self._losses = LossWatch(archive, keeper, keep_ms=settings.keep_ms)
+        self._log = LogCopier(
+            archive, node, self._data_id, self._losses, hold_bytes=settings.hold_bytes
+        )
+        self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
+        self._rounds = Attempts("log")
+        # Nodes that stand by wait for different times, so that only one takes over.
+        self._patience_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
+        self._idle_listing_s = settings.idle_listing_s
+        self._listed_at_s = self._complete_at_s = _now_s()
+        self._task: asyncio.Task[None]
+        node.overview.describe_archive = self._status
+
+    def start(self) -> None:
+        log.info("it archives to %s", self._log.archive.location)
+        self._task = asyncio.create_task(self._run())
+        self._task.add_done_callback(report_failure)
+
+    async def stop(self, *, writes_rest: bool) -> None:
+        """Ends the work, after a short attempt to archive the last entries if that is wanted."""
+        self._task.cancel()
+        if writes_rest and self._is_member and self._is_behind:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FINAL_WRITE_TIMEOUT_S):
+                    await self._rounds.run(self._last_round())
+            if self._is_behind:
+                restorable = self._log.view.restorable_index
+                log.warning("ending before the archive has the entries after %d", restorable)
+        if self._snapshots.task is not None:
+            self._snapshots.task.cancel()
+
+    def _status(self) -> ArchiveStatus:
+        memory = self._keeper.memory
+        attempts = (self._rounds, self._snapshots.copies, self._snapshots.removals)
+        failed = next((each for each in attempts if each.trouble), self._rounds)
+        return ArchiveStatus(
+            location=self._log.archive.location,
+            restorable_index=self._log.view.restorable_index,
+            lag_ms=round((_now_s() - self._complete_at_s) * 1000) if self._is_behind else 0,
+            is_writer=self._log.is_writer,
+            trouble=failed.trouble,
+            failed_work=failed.work,
+            lost_index=0 if memory.loss is None else memory.loss.last_index,
+            gaps=memory.gaps,
+        )
+
+    async def _run(self) -> None:
+        while not self._is_quarantined:
+            if not self._is_member or not (self._log.has_listed or self._knows_writers):
+                if self._raft.leader is None:  # then the store is not to blame for a lag
+                    self._complete_at_s = _now_s()
+                await asyncio.sleep(_POLL_S)
+            elif await self._rounds.run(self._round()):
+                await self._wait_for_entries()
+            else:
+                await asyncio.sleep(self._patience_s)
+        self._log.is_writer = False
+        self._node.replica.hold_log(after=sys.maxsize)
+
+    async def _wait_for_entries(self) -> None:
+        until_s = _now_s() + WRITE_S
+        while _now_s() < until_s:
+            await asyncio.sleep(_POLL_S)
+            if self._log.is_writer and self._log.has_full_piece:
+                return
+
+    async def _round(self) -> None:
+        copier, began_at_s, due = self._log, _now_s(), self._raft.commit_index
+        copier.clock.measure(monotonic_us(), wall_clock_ms())
+        has_work = copier.logged_index < due or copier.is_broken or copier.has_written
+        period_s = WRITER_LISTING_S if has_work and copier.is_writer else self._idle_listing_s
+        period_s = min(period_s, self._losses.recheck_s)
+        if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
+            await self._list()
+        if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
+            if self._rounds.trouble:  # the writer had its time during the pause after the failure
+                await self._list()
+            elif copier.logged_index >= min(due, copier.view.last_index):
+                # Otherwise the writer has gone on behind entries that it did not have.
+                await asyncio.sleep(self._patience_s)
+                await self._list()
+            if copier.logged_index < due:
+                copier.is_writer = True
+                log.info("this node writes the archive from index %d on", copier.logged_index + 1)
+        await self._write()
+        await self._losses.follow(copier.view)
+        if copier.view.restorable_index >= due:
+            self._complete_at_s = began_at_s
+
+    async def _last_round(self) -> None:
+        await self._list()
+        self._log.is_writer = True
+        await self._write()
+        if self._log.is_broken and self._snapshots.task is not None:
+            await self._snapshots.task
+
+    async def _list(self) -> None:
+        await self._log.list()
+        self._listed_at_s = _now_s()
+
+    async def _write(self) -> None:
+        if self._is_quarantined:  # since the round began
+            return
+        # A term may have begun during the wait and the listing.
+        self._log.clock.measure(monotonic_us(), wall_clock_ms())
+        await self._log.add_label()
+        await self._snapshots.begin_if_due(_now_s())
+        if self._log.is_writer:
+            await self._log.write()
+
+    @property
+    def _is_behind(self) -> bool:
+        is_behind = self._log.view.restorable_index < self._raft.commit_index
+        return is_behind and not self._is_quarantined
+
+    @property
+    def _is_quarantined(self) -> bool:
+        """Whether the archive is left to the other nodes, because this one's state may be wrong."""
+        return self._node.overview.serving.quarantine is not None
+
+    @property
+    def _is_member(self) -> bool:
+        """Whether other nodes can tell this node's objects from those of another cluster."""
+        committed = self._raft.membership.committed
+        return committed is not None and any(m.data_id == self._data_id for m in committed.members)
+
+    @property
+    def _knows_writers(self) -> bool:
+        """Whether this node has heard of the members that have joined while it was down."""
+        return self._raft.has_committed_in_term and self._raft.leader is not None
+
+
+def _now_s() -> float:
+    return monotonic_us() / 1e6

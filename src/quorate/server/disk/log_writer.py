@@ -1,0 +1,153 @@
+"""Writes the log: on the event loop while the disk is quick, otherwise in a thread.
+
+Passing a write to a thread and back costs two wake-ups, which is more than a quick fdatasync takes.
+But a sync on the event loop blocks everything else. So after one slow write the next ones go to a
+thread, until the disk has been quick for a while. A large entry always does. Entries that arrive
+during a write are batched in the next one (group commit).
+
+Another thread preallocates segments and removes those that a snapshot covers. As soon as a segment
+is half full, the next one is prepared. Only writes that fill the other half before that is done
+create their segment themselves.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from functools import partial
+
+from quorate.raft.ready import LogWrite
+from quorate.server.disk.disk_thread import DiskThread
+from quorate.storage.errors import DiskFullError, StorageError
+from quorate.storage.store import Store
+
+SLOW_SYNC_S = 0.010
+"""After a write that took longer, the next ones go to the thread."""
+QUICK_WRITES = 64
+"""After this many quick writes in a row in the thread, writes return to the event loop."""
+RETRY_PREPARATION_S = 5.0
+"""The pause before a segment is prepared again after the disk was full."""
+
+
+class LogWriter:
+    """Writes the log of one store, one write at a time.
+
+    Args:
+        store: the open data directory.
+        loop: on which this object is used, and on which it calls back.
+        on_failure: called with an error of the storage in a thread. Nothing may be acknowledged
+            after that.
+        on_warning: called with a text for the operator.
+        clock: measures writes, in seconds. Called in a thread too.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        on_failure: Callable[[StorageError], None],
+        on_warning: Callable[[str], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._loop = loop
+        self._clock = clock
+        self._on_durable: Callable[[int], None]
+        self._on_warning = on_warning
+        self._syncs = DiskThread(loop, "log-sync", on_failure=on_failure)
+        self._preparations = DiskThread(loop, "log-prepare", on_failure=on_failure)
+        self._preparing = False
+        self._cleaning = False
+        self._retry: asyncio.TimerHandle | None = None
+        self._quick_writes = QUICK_WRITES
+
+    @property
+    def raft_state_bytes(self) -> int:
+        """The size of the Raft state on the disk."""
+        return self._store.raft_state_bytes
+
+    def start(self, on_durable: Callable[[int], None]) -> None:
+        """Accepts writes from now on.
+
+        Args:
+            on_durable: called with the number of each write that `write` did not finish, when it is
+                durable.
+        """
+        self._on_durable = on_durable
+        self._prepare_next_segment()
+
+    def write(self, write: LogWrite) -> bool:
+        """Writes and syncs.
+
+        Returns:
+            Whether the write is durable. If not, `on_durable` follows.
+
+        Raises:
+            StorageError: nothing may be acknowledged after that.
+        """
+        if self._quick_writes < QUICK_WRITES or write.is_large:
+            self._syncs.do(partial(self._append_and_sync, write), partial(self._written, write))
+            return False
+        self._note_write(self._append_and_sync(write))
+        return True
+
+    def close(self) -> None:
+        """Waits for work that has begun, and does not report it."""
+        if self._retry is not None:
+            self._retry.cancel()
+        self._syncs.close()
+        self._preparations.close()
+
+    # ------------------------------------------------------------------ writes
+
+    def _append_and_sync(self, write: LogWrite) -> float:
+        begun = self._clock()
+        self._store.append(write)
+        self._store.sync()
+        return self._clock() - begun
+
+    def _note_write(self, seconds: float) -> None:
+        self._quick_writes = 0 if seconds > SLOW_SYNC_S else self._quick_writes + 1
+        self._prepare_next_segment()
+        self._clean()
+
+    def _written(self, write: LogWrite, seconds: float) -> None:
+        self._note_write(seconds)
+        self._on_durable(write.number)
+
+    # ------------------------------------------------------------------ segments
+
+    def _prepare_next_segment(self) -> None:
+        """Prepares the next segment if one is needed and none is being prepared.
+
+        Called at the start, after each write and after each preparation: meanwhile writes may have
+        taken the prepared segment and filled half of it.
+        """
+        if self._preparing or not self._store.needs_next_segment:
+            return
+        self._preparing = True
+        self._preparations.do(self._store.prepare_next_segment, self._prepared)
+
+    def _prepared(self, shortage: DiskFullError | None) -> None:
+        if shortage is None:
+            self._prepare_again()
+        else:
+            self._on_warning(
+                "there is no space for the next segment of the log: free some before a write needs "
+                "it, for that write ends this node"
+            )
+            self._retry = self._loop.call_later(RETRY_PREPARATION_S, self._prepare_again)
+
+    def _prepare_again(self) -> None:
+        self._preparing = False
+        self._prepare_next_segment()
+
+    def _clean(self) -> None:
+        """Removes the segments that a snapshot covers, if there are any."""
+        if not self._cleaning and self._store.has_dead_segments:
+            self._cleaning = True
+            self._preparations.do(self._store.remove_dead_segments, self._cleaned)
+
+    def _cleaned(self, _: None) -> None:
+        self._cleaning = False
+        self._clean()

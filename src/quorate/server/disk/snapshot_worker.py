@@ -1,0 +1,186 @@
+"""Reads and writes snapshots in a thread of their own, beside the log.
+
+Snapshots are large and not urgent. The event loop only makes and restores their parts, which are
+small. If the disk is full, the node logs a warning, keeps its last snapshot and goes on.
+
+The thread has the normal priority. With a lower one it could hold the interpreter's lock without
+getting a processor, and the event loop would wait for it.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Protocol
+
+from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
+from quorate.server.disk.disk_thread import DiskThread
+from quorate.storage.errors import CorruptionError, DiskFullError, StorageError
+from quorate.storage.snapshots import (
+    SnapshotPart,
+    Snapshots,
+    StoredSnapshot,
+    read_chunk,
+    write_chunk,
+)
+
+SECTIONS_AT_A_TIME = 8
+"""Sections of a snapshot that are read and restored together; each has about 64 KiB."""
+BYTES_AT_A_TIME = 1024 * 1024
+"""No further section is read with these: one with a long value is as long as that."""
+FULL_DISK_PERIOD_S = 10.0
+"""The leader repeats a snapshot that finds no room: that is logged once in this time."""
+
+
+class SnapshotListener(Protocol):
+    """Receives the results: the driver."""
+
+    def part_written(self, stored: StoredSnapshot | None) -> None:
+        """Handles a written part; `stored` is the snapshot if that was its last part."""
+
+    def part_failed(self) -> None:
+        """Handles a part for which there was no space."""
+
+    def chunk_read(self, envelope: Envelope | None) -> None:
+        """Handles a piece of a snapshot for a follower; None if that snapshot was removed."""
+
+    def snapshot_damaged(self, index: int) -> None:
+        """Handles damage of the snapshot up to this entry, which cannot be sent."""
+
+    def chunk_written(self, chunk: ReceivedChunk, next_offset: int) -> None:
+        """Handles a written piece of the leader's snapshot."""
+
+    def sections_read(self, sections: list[bytes]) -> bool:
+        """Restores the next sections of a snapshot; none after the last.
+
+        Returns:
+            Whether to read further sections.
+        """
+
+
+def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
+    some: list[bytes] = []
+    for section in islice(sections, SECTIONS_AT_A_TIME):
+        some.append(section)
+        if sum(map(len, some)) >= BYTES_AT_A_TIME:
+            break
+    return some
+
+
+class SnapshotWorker:
+    """Reads and writes the snapshots of one store.
+
+    Args:
+        files: the store's snapshots; only this object may use them from now on.
+        loop: on which this object is used, and on which it calls back.
+        on_failure: called with an error of the storage. Nothing may be acknowledged after that.
+        on_warning: called with a text for the operator.
+        warns_of_failed_snapshots: False for a node that reports them as a finding.
+    """
+
+    def __init__(
+        self,
+        files: Snapshots,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        on_failure: Callable[[StorageError], None],
+        on_warning: Callable[[str], None],
+        warns_of_failed_snapshots: bool = True,
+    ) -> None:
+        self._files = files
+        self._loop = loop
+        self._on_warning = on_warning
+        self._warns_of_failed_snapshots = warns_of_failed_snapshots
+        self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
+        self._listener: SnapshotListener
+        self._restorations = 0
+        self._quiet_until_s = 0.0
+
+    def start(self, listener: SnapshotListener) -> None:
+        """Accepts work from now on."""
+        self._listener = listener
+
+    def write(self, part: SnapshotPart) -> None:
+        """Writes a part of a snapshot that this server takes."""
+        self._thread.do(partial(self._write, part), self._written)
+
+    def read(self, chunk: ChunkToSend) -> None:
+        """Reads a piece of a snapshot for a follower."""
+        self._thread.do(partial(self._read, chunk), partial(self._was_read, chunk))
+
+    def receive(self, chunk: ReceivedChunk) -> None:
+        """Writes a piece of the leader's snapshot."""
+        self._thread.do(partial(self._receive, chunk), partial(self._received, chunk))
+
+    def restore(self) -> None:
+        """Reads the newest snapshot, a few sections at a time.
+
+        An earlier restoration that is still under way stops.
+        """
+        self._restorations += 1
+        self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
+
+    def measure_wait_ms(self) -> int:
+        """Returns how long the present step has waited for the disk; 0 if there is none."""
+        return self._thread.measure_wait_ms()
+
+    def close(self) -> None:
+        """Waits for work that has begun, and does not report it."""
+        self._thread.close()
+
+    def _write(self, part: SnapshotPart) -> StoredSnapshot | DiskFullError | None:
+        try:
+            return self._files.write(part)
+        except DiskFullError as error:
+            return error
+
+    def _written(self, result: StoredSnapshot | DiskFullError | None) -> None:
+        if isinstance(result, DiskFullError):
+            if self._warns_of_failed_snapshots:
+                self._on_warning(f"no snapshot can be taken: {result}")
+            self._listener.part_failed()
+        else:
+            self._listener.part_written(result)
+
+    def _read(self, chunk: ChunkToSend) -> Envelope | CorruptionError | None:
+        try:
+            return read_chunk(self._files, chunk)
+        except CorruptionError as error:
+            return error
+
+    def _was_read(self, chunk: ChunkToSend, result: Envelope | CorruptionError | None) -> None:
+        if isinstance(result, CorruptionError):
+            self._on_warning(
+                f"{result.file} is damaged at byte {result.offset}: {result.reason}. It cannot be "
+                "sent to a follower; another snapshot is taken in its place. Check the disk"
+            )
+            self._listener.snapshot_damaged(chunk.request.snapshot.index)
+        else:
+            self._listener.chunk_read(result)
+
+    def _receive(self, chunk: ReceivedChunk) -> int | DiskFullError:
+        try:
+            return write_chunk(self._files, chunk)
+        except DiskFullError as error:
+            return error
+
+    def _received(self, chunk: ReceivedChunk, result: int | DiskFullError) -> None:
+        if isinstance(result, DiskFullError):
+            if self._loop.time() >= self._quiet_until_s:
+                self._quiet_until_s = self._loop.time() + FULL_DISK_PERIOD_S
+                self._on_warning(f"the leader's snapshot cannot be taken in: {result}")
+            result = 0
+        self._listener.chunk_written(chunk, result)
+
+    def _read_sections(self, restoration: int, sections: Iterator[bytes]) -> None:
+        if restoration == self._restorations:
+            self._thread.do(
+                partial(_next_sections, sections),
+                partial(self._report_sections, restoration, sections),
+            )
+
+    def _report_sections(
+        self, restoration: int, sections: Iterator[bytes], read: list[bytes]
+    ) -> None:
+        if restoration == self._restorations and self._listener.sections_read(read):
+            self._read_sections(restoration, sections)

@@ -1,0 +1,487 @@
+"""Runs a node on an event loop: feeds it from sockets, disk and clock, and does what it asks for.
+
+Everything that arrives in one pass of the event loop is fed to the node first. Then one *turn* of
+the driver drains the node: messages are sent, one write goes to the log, replies are sent. So
+requests that arrive together cost one round of messages, one write and one sync. While clients are
+sending, their requests wait for each other for a moment (`server.batcher`).
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Protocol
+
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import NoAnswerError, ask
+from quorate.codec.errors import DecodeError
+from quorate.kv.acl.users import Users
+from quorate.node.backup_jobs import BackupResult
+from quorate.node.connections.requests import Question
+from quorate.node.node import Node
+from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.replies import ErrorReply
+from quorate.raft.configuration import Membership, NodeId
+from quorate.raft.messages import PeerMessage
+from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
+from quorate.replica.ready import ReplicaReady
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.server.batcher import Batcher
+from quorate.server.disk.backup_worker import BackupWorker
+from quorate.server.ports.clients import Clients
+from quorate.server.ports.node_tls import NodeTls
+from quorate.server.process.leadership_log import LeadershipLog
+from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
+from quorate.wire.peer_hello import Hello
+from quorate.wire.resp_client import ReceivedReply
+
+HAND_OVER_AFTER_S = 0.25
+"""When a leader that is stopping hands its leadership over, even if clients still wait."""
+CLIENT_CLOSE_GRACE_S = 0.25
+"""How long a stopping server waits for clients to close their connections after the last reply.
+
+Idle clients may not notice the end of the connection.
+"""
+PASS_ON_TIMEOUT_S = 2.0
+"""How long another member has to answer a command that was passed on to it."""
+
+
+class Peers(Protocol):
+    """The links to the other servers, as the driver sees them."""
+
+    def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
+        """Sends messages, or drops them if there is no link."""
+
+    def members_changed(self, membership: Membership) -> None:
+        """Takes in the members of the cluster after a change."""
+
+    def level_raised(self, level: int) -> None:
+        """Takes in the level of the cluster after a change."""
+
+    def log_begun(self) -> None:
+        """Takes in that the node has its first entry or snapshot."""
+
+
+class Log(Protocol):
+    """The durable log, as the driver sees it."""
+
+    @property
+    def raft_state_bytes(self) -> int:
+        """How much Raft state it holds."""
+
+    def write(self, write: LogWrite) -> bool:
+        """Writes; returns whether the write is durable already. If not, `written` follows."""
+
+
+class SnapshotKeeper(Protocol):
+    """Reads and writes snapshots on the disk. The driver is told how each call ended."""
+
+    def write(self, part: SnapshotPart) -> None:
+        """Writes a part of a snapshot: `Driver.part_written` or `part_failed` follows."""
+
+    def read(self, chunk: ChunkToSend) -> None:
+        """Reads a piece of a snapshot: `Driver.chunk_read` or `snapshot_damaged` follows."""
+
+    def receive(self, chunk: ReceivedChunk) -> None:
+        """Writes a piece of the leader's snapshot: `Driver.chunk_written` follows."""
+
+    def restore(self) -> None:
+        """Reads the newest snapshot: `Driver.sections_read` follows, again and again."""
+
+
+class Driver:
+    """Runs one node.
+
+    Args:
+        node: the node.
+        loop: the event loop that everything here runs on.
+        peers: the links to other servers.
+        log: the durable log.
+        snapshots: on the disk.
+        backups: reads their files; `stop` closes it. None if the node has no port for clients.
+        on_failure: called with an error after which the node must not go on. By default the event
+            loop reports it.
+        save_users: stores the users for the next start.
+        save_quarantine: marks the data directory.
+        on_healing: called when an operator has ordered the node to begin again without data.
+        tls: for commands that are passed on to other members.
+    """
+
+    def __init__(  # noqa: PLR0913 - keywords
+        self,
+        node: Node,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        peers: Peers,
+        log: Log,
+        snapshots: SnapshotKeeper,
+        backups: BackupWorker | None = None,
+        on_failure: Callable[[Exception], None] | None = None,
+        save_users: Callable[[Users], None] | None = None,
+        save_quarantine: Callable[[Quarantine], None] | None = None,
+        on_healing: Callable[[], None] | None = None,
+        tls: NodeTls | None = None,
+    ) -> None:
+        self._node = node
+        self._replica = node.replica
+        self._meter = node.meter
+        self._loop = loop
+        self._peers = peers
+        self._log = log
+        self._snapshots = snapshots
+        self._backups = backups
+        self._on_failure = on_failure
+        self._save_users = save_users
+        self._save_quarantine = save_quarantine
+        self._on_healing = on_healing
+        self._serving = node.overview.serving
+        self._tls = tls
+        self._leadership = LeadershipLog(node.raft)
+        self._membership = node.raft.membership
+        self._clients = Clients(
+            node.gateway, on_data=self._client_sent, on_event=self._schedule_turn
+        )
+        self._batcher = Batcher()
+        self._level = 1
+        self._is_log_empty = node.raft.last_index == 0
+        self._needs_turn = False
+        self._is_check_scheduled = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_us = 0
+        self._stopped = False
+        self._asking: set[asyncio.Task[None]] = set()
+        self._awaited: tuple[Callable[[], bool], asyncio.Future[None]] | None = None
+
+    @property
+    def clients(self) -> Clients:
+        """The clients of this server."""
+        return self._clients
+
+    def start(self) -> None:
+        """Schedules the first turn."""
+        self._schedule_turn()
+
+    def stop(self) -> None:
+        """Ignores everything that arrives from now on."""
+        self._stopped = True
+        self._node.stop()
+        for asking in self._asking:
+            asking.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._backups is not None:
+            self._backups.close()
+
+    async def leave(self) -> None:
+        """Stops reading from clients, answers what was read, and hands leadership over.
+
+        So a command that is not answered when its connection ends was never looked at. This takes
+        as long as a command may take, and longer if a client does not read its replies. Each
+        connection ends as soon as its own commands are answered.
+        """
+        clients = self._clients
+        self._node.leave()
+        clients.leave()
+        # Answers come first: after the change of leaders their commands would have to begin again.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(HAND_OVER_AFTER_S):
+                await self._until(self._has_answered)
+        await self._hand_over()
+        clients.finish_all()
+        await self._until(lambda: self._has_answered() and clients.have_read_all)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLIENT_CLOSE_GRACE_S):
+                await self._until(lambda: clients.are_gone)
+        await self._hand_over()  # this server may have been elected meanwhile
+
+    def _has_answered(self) -> bool:
+        return self._node.gateway.is_idle and self._clients.have_all_answers
+
+    async def _hand_over(self) -> None:
+        """Hands leadership over, as long as this server leads and another one could."""
+        raft = self._node.raft
+        while raft.is_transferring or self._node.transfer_leadership(monotonic_us()):
+            await self._until(lambda: not raft.is_transferring)
+
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        """Waits for the turn after which the condition holds."""
+        future = self._loop.create_future()
+        self._awaited = condition, future
+        self._schedule_turn()
+        await future
+
+    # ------------------------------------------------------------------ peers and disk
+
+    def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
+        """Takes in messages of another server."""
+        if self._stopped:
+            return
+        now, needs_turn = monotonic_us(), False
+        for message in messages:
+            needs_turn |= self._replica.receive(sender, message, now)
+        if needs_turn:
+            self._schedule_turn()
+
+    def link_changed(self, peer: NodeId, *, up: bool) -> None:
+        """Notes that a connection with another server, in either direction, was made or lost."""
+        if not self._stopped:
+            self._replica.link_changed(peer, up=up, now=monotonic_us())
+            self._schedule_turn()
+
+    def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
+        """Notes that a large message to another server is on its way, or was delivered."""
+        if not self._stopped:
+            self._replica.link_carries(peer, is_carrying=is_carrying, now=monotonic_us())
+
+    def sign_of_life(self, peer: NodeId) -> None:
+        """Notes that a part of a large message came from another server, or was received there."""
+        if not self._stopped:
+            self._replica.sign_of_life(peer, monotonic_us())
+
+    def link_made(self, peer: NodeId) -> None:
+        """Notes a connection over which messages to another server go."""
+        self._node.overview.link_made(peer)
+
+    def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
+        """Notes why there is no such connection."""
+        self._node.overview.link_failed(peer, trouble, is_refused=is_refused)
+
+    def peer_announced(self, hello: Hello) -> None:
+        """Notes what another server has just said of itself."""
+        if not self._stopped:
+            self._node.peer_announced(hello, wall_clock_ms(), monotonic_us())
+
+    def peer_identified(self, peer: NodeId, data_id: str) -> None:
+        """Notes the data directory of another server that was accepted."""
+        if not self._stopped:
+            self._node.members.identified(peer, data_id)
+            self._schedule_turn()
+
+    def removed(self) -> None:
+        """Notes that this server was removed from the cluster."""
+        if not self._stopped:
+            self._node.removed()
+            self._schedule_turn()
+
+    def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
+        """Returns what another server has acknowledged to this one, if this one leads."""
+        return self._node.raft.acknowledged_by(peer)
+
+    def written(self, number: int) -> None:
+        """Notes that a write to the log is durable."""
+        if not self._stopped:
+            self._persisted(number)
+            self._schedule_turn()
+
+    # ------------------------------------------------------------------ snapshots
+
+    def part_written(self, stored: StoredSnapshot | None) -> None:
+        """Notes that a part of a snapshot is written; `stored` is given after the last part."""
+        if not self._stopped:
+            self._replica.snapshot_written(stored, monotonic_us())
+            self._schedule_turn()
+
+    def part_failed(self) -> None:
+        """Notes that there was no space for a part of a snapshot."""
+        if not self._stopped:
+            self._replica.snapshot_failed(monotonic_us())
+            self._schedule_turn()
+
+    def chunk_read(self, envelope: Envelope | None) -> None:
+        """Sends a piece of a snapshot to a follower; None if that snapshot was removed."""
+        if envelope is not None and not self._stopped:
+            self._peers.send(envelope.to, [envelope.message])
+
+    def snapshot_damaged(self, index: int) -> None:
+        """Notes that a snapshot that was to be sent is damaged on the disk."""
+        if not self._stopped:
+            self._replica.snapshot_damaged(index, monotonic_us())
+            self._schedule_turn()
+
+    def chunk_written(self, chunk: ReceivedChunk, next_offset: int) -> None:
+        """Notes that a piece of the leader's snapshot is written."""
+        if not self._stopped:
+            self._replica.chunk_written(chunk, next_offset, monotonic_us())
+            self._schedule_turn()
+
+    def sections_read(self, sections: list[bytes]) -> bool:
+        """Restores the next sections of a snapshot; returns whether to read more."""
+        if self._stopped:
+            return False
+        try:
+            for section in sections:
+                self._replica.restore(section, monotonic_us())
+            if not sections and self._replica.is_restoring:
+                raise DecodeError("the snapshot ends too early")  # noqa: TRY301 - reported
+        except Exception as error:  # noqa: BLE001 - reported
+            self._report_failure(error)
+            return False
+        self._schedule_turn()
+        return bool(sections)
+
+    # ------------------------------------------------------------------ the turn
+
+    def _client_sent(self) -> None:
+        self._batcher.data_arrived()
+        if not self._is_check_scheduled:
+            self._schedule_check()
+
+    def _schedule_turn(self) -> None:
+        self._needs_turn = True
+        self._schedule_check()
+
+    def _schedule_check(self) -> None:
+        """Checks whether a turn is due, after everything that has arrived is taken in."""
+        if not self._is_check_scheduled:
+            self._is_check_scheduled = True
+            self._loop.call_soon(self._run_turn_if_due)
+
+    def _run_turn_if_due(self) -> None:
+        self._is_check_scheduled = False
+        if self._stopped:
+            return
+        waits = self._batcher.should_wait(monotonic_us())
+        if waits and not (
+            self._needs_turn or self._clients.has_unprocessed_data or self._node.gateway.has_answers
+        ):
+            self._schedule_check()
+        else:
+            self._needs_turn = False
+            try:
+                self._run_turn(submits=not waits)
+            except Exception as error:  # noqa: BLE001 - reported
+                self._report_failure(error)
+
+    def _report_failure(self, error: Exception) -> None:
+        self.stop()  # an entry may have been applied in part
+        if self._on_failure is None:
+            raise error
+        self._on_failure(error)
+
+    def _run_turn(self, *, submits: bool) -> None:
+        clients = self._clients
+        clients.begin_turn()
+        while (urgent := self._replica.take_urgent(monotonic_us())) is not None:
+            self._carry_out(urgent)
+        replies = 0
+        has_more = True
+        while has_more:
+            ready = self._node.take_ready(monotonic_us(), submits=submits)
+            if ready.quarantine is not None and self._save_quarantine is not None:
+                self._save_quarantine(ready.quarantine)
+            self._send_messages(ready.replica.messages)
+            replies += len(ready.clients.replies)
+            if ready.clients.users is not None and self._save_users is not None:
+                self._save_users(ready.clients.users)
+            clients.carry_out(ready.clients)
+            for ticket, server, question in ready.clients.questions:
+                asking = self._loop.create_task(self._pass_on(ticket, server, question))
+                self._asking.add(asking)
+                asking.add_done_callback(self._asking.discard)
+            for job in ready.clients.backup_jobs:
+                assert self._backups is not None, "a node with clients has a worker for backups"
+                self._backups.do(job, self._backup_job_done)
+            has_more = self._use_disk(ready.replica)
+        self._batcher.replies_sent(replies)
+        if self._batcher.needs_check:
+            self._schedule_check()
+        self._note_membership()
+        if self._is_log_empty and self._node.raft.last_index > 0:
+            self._is_log_empty = False
+            self._peers.log_begun()
+        level = self._node.level
+        if self._level < level.levels.highest and level.present != self._level:
+            self._level = level.present
+            self._peers.level_raised(self._level)
+        self._leadership.note()
+        clients.end_turn()
+        if self._serving.is_healing_ordered and self._on_healing is not None:
+            self._on_healing()
+        self._set_timer()
+        if self._awaited is not None and self._awaited[0]():
+            future, self._awaited = self._awaited[1], None
+            if not future.done():
+                future.set_result(None)
+
+    async def _pass_on(self, ticket: int, server: str, question: Question) -> None:
+        """Lets another member answer a client's command."""
+        reply: ReceivedReply
+        username, password = question.login or (None, None)
+        access = Access(username, password, None if self._tls is None else self._tls.as_client())
+        try:
+            reply = await ask(server, *question.command, timeout_s=PASS_ON_TIMEOUT_S, access=access)
+        except NoAnswerError as error:
+            reply = ErrorReply("TRYAGAIN", str(error))
+        self._node.gateway.question_answered(ticket, reply)
+        self._schedule_turn()
+
+    def _backup_job_done(self, result: BackupResult) -> None:
+        self._node.gateway.backup_job_done(result)
+        self._schedule_turn()
+
+    def _note_membership(self) -> None:
+        raft, known = self._node.raft, self._membership
+        if known.is_committed and raft.configuration is known.configuration:
+            return
+        self._membership = raft.membership
+        if self._membership != known:
+            self._peers.members_changed(self._membership)
+
+    def _carry_out(self, ready: ReplicaReady) -> None:
+        self._send_messages(ready.messages)
+        self._use_disk(ready)
+
+    def _send_messages(self, messages: list[Envelope]) -> None:
+        if not messages:
+            return
+        by_peer: dict[NodeId, list[PeerMessage]] = {}
+        for envelope in messages:
+            by_peer.setdefault(envelope.to, []).append(envelope.message)
+        for peer, batch in by_peer.items():
+            self._peers.send(peer, batch)
+
+    def _use_disk(self, ready: ReplicaReady) -> bool:
+        """Works on snapshots and writes to the log.
+
+        Returns:
+            Whether the write is durable already and the node has more to do because of it.
+        """
+        if ready.snapshot_part is not None:
+            self._snapshots.write(ready.snapshot_part)
+        for to_send in ready.chunks_to_send:
+            self._snapshots.read(to_send)
+        for received in ready.received_chunks:
+            self._snapshots.receive(received)
+        if ready.restore_from is not None:
+            self._snapshots.restore()
+        if ready.write is None:
+            return False
+        self._meter.sync_began(ready.write, monotonic_us())
+        if not self._log.write(ready.write):
+            return False
+        self._persisted(ready.write.number)
+        return self._replica.has_ready
+
+    def _persisted(self, number: int) -> None:
+        now = monotonic_us()
+        self._meter.sync_ended(now)
+        self._replica.persisted(number, now, raft_state_bytes=self._log.raft_state_bytes)
+
+    # ------------------------------------------------------------------ the clock
+
+    def _set_timer(self) -> None:
+        now = monotonic_us()
+        due = self._node.deadline(now)
+        if due is None:
+            return
+        if self._timer is not None:
+            if self._timer_us <= due:
+                return  # it fires early, which does no harm, and is set again then
+            self._timer.cancel()
+        self._timer_us = due
+        self._timer = self._loop.call_later(max(0, due - now) / 1e6, self._wake)
+
+    def _wake(self) -> None:
+        self._timer = None
+        if not self._stopped:
+            self._replica.wake(monotonic_us())
+            self._schedule_turn()

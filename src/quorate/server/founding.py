@@ -1,0 +1,328 @@
+"""Asks other nodes for their status, for a node without data, and times a founding.
+
+`node.cluster.founding` decides from the hellos of the members whether a new cluster begins. This
+module tells it when the time limit is over. It also ends a node that has no place in the cluster
+that exists, with an error that says what to do. For that it asks the members for their status: once
+before a directory is made, and then for as long as the log is empty, because after a power failure
+none of them may run yet.
+
+A member that refuses this node's password or TLS may know that the cluster exists. Before a
+directory is made, that ends the start. Later the time limit does not end until that member answers
+or has stopped.
+
+A node that is to join an existing cluster asks as long as it takes: the cluster may start later.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Sequence
+
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import (
+    AccessRefusedError,
+    NoAnswerError,
+    UncheckedLoginError,
+    read_status,
+)
+from quorate.node.cluster.founding import Founding
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import Member, NodeId
+from quorate.runtime.clock import monotonic_us
+from quorate.server.ports.peer_links import PeerLinks
+from quorate.server.process.environment import ServerEnvironment
+from quorate.storage.errors import NoDataError
+from quorate.storage.identity import Identity, has_identity
+
+PATIENCE_S = 10.0
+"""How long the first election of a cluster waits for members that do not answer."""
+ACCESS_ADVICE = (
+    "A new node needs the present password of the user `default` (--admin-password-file), and with "
+    "TLS a certificate of the cluster's authority (--tls-dir)"
+)
+_ANSWER_TIMEOUT_S = 2.0
+_ASK_MEMBERS_EVERY_S = 0.25
+_ASK_AFTER_REFUSAL_S = 1.0
+_LOG_WAIT_AFTER_S = 1.0
+_ASK_CLUSTER_EVERY_S = 0.5
+_REPEAT_WARNING_S = 30.0
+
+log = logging.getLogger("quorate")
+
+
+class StartError(Exception):
+    """The server cannot start; the text says what is wrong and what to do."""
+
+
+class ClusterExistsError(StartError):
+    """The node has no data and was to begin a cluster, but a member says that it exists."""
+
+
+def has_data(data_dir: str, surroundings: ServerEnvironment) -> bool:
+    """Tells whether a directory is that of a node. Writes nothing."""
+    try:
+        with surroundings.open_disk(data_dir, create=False) as disk:
+            return has_identity(disk)
+    except NoDataError:
+        return False
+
+
+# --------------------------------------------------------------------- a new cluster
+
+
+class Inquiry:
+    """Asks the other members of a new cluster whether it exists.
+
+    Args:
+        cluster_id: of the new cluster.
+        node: this node, which has no data.
+        members: the members of the new cluster.
+        data_id: of this node's directory; empty if there is none yet.
+        access: returns how to log in at the members.
+    """
+
+    def __init__(
+        self,
+        cluster_id: str,
+        node: NodeId,
+        members: Sequence[Member],
+        *,
+        data_id: str = "",
+        access: Callable[[], Access] = Access,
+    ) -> None:
+        self._cluster_id = cluster_id
+        (self._own,) = (member for member in members if member.id == node)
+        self._servers = [member.client_address for member in members if member.id != node]
+        self._data_id = data_id
+        self._access = access
+        self._refusals: dict[str, str] = {}
+
+    @property
+    def doubt(self) -> str:
+        """Why the answers do not tell; empty unless a member refuses this node."""
+        return _doubt(self._cluster_id, self._refusals) if self._refusals else ""
+
+    async def ask(self) -> None:
+        """Asks each member once.
+
+        Raises:
+            ClusterExistsError: the cluster exists, and does not know this directory.
+            StartError: a member has the data of another cluster.
+        """
+        statuses = await asyncio.gather(
+            *(_ask_member(server, self._access(), self._refusals) for server in self._servers)
+        )
+        answers = list(filter(None, statuses))
+        for status in answers:
+            command = _command_to_admit(status, self._cluster_id, self._own.id, self._data_id)
+            if command is not None:
+                raise ClusterExistsError(_reason(status, self._own, command))
+        # A member with the data of this cluster shows that nothing is founded here.
+        with_data = [status for status in answers if status.last_index]
+        if with_data and all(status.cluster_id != self._cluster_id for status in with_data):
+            raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
+
+
+async def attend_founding(
+    founding: Founding,
+    links: PeerLinks,
+    identity: Identity,
+    *,
+    patience_s: float,
+    inquiry: Inquiry | None = None,
+) -> None:
+    """Lets an empty node review its founding, and logs what it waits for, until it has data.
+
+    Args:
+        founding: of the node.
+        links: of the node.
+        identity: of its directory.
+        patience_s: after which a majority is enough; may be infinite.
+        inquiry: None if the members have no port for clients.
+
+    Raises:
+        StartError: see `Inquiry.ask`.
+    """
+    now = asyncio.get_running_loop().time
+    began_at = now()
+    log_at = began_at + _LOG_WAIT_AFTER_S
+    doubt, origin = "", founding.origin
+    while not founding.has_data:
+        # Decided before asking: this machine may stand still until the others have started.
+        has_waited = now() >= began_at + patience_s
+        if inquiry is not None:
+            await inquiry.ask()
+            if inquiry.doubt not in ("", doubt):
+                log.warning("the first election waits: %s", inquiry.doubt)
+            doubt = inquiry.doubt
+        links.review_founding(has_waited=has_waited and not doubt)
+        if founding.origin != origin:
+            origin = founding.origin
+            _log_omitted(founding, identity)
+        if now() >= log_at and not doubt and not founding.has_data:
+            log_at = now() + _REPEAT_WARNING_S
+            _log_wait(founding, identity, patience_s)
+        await asyncio.sleep(_ASK_AFTER_REFUSAL_S if doubt else _ASK_MEMBERS_EVERY_S)
+
+
+def _log_omitted(founding: Founding, identity: Identity) -> None:
+    omitted = [
+        member.id for member in identity.members if member.id not in founding.origin.founders
+    ]
+    if omitted and identity.node not in omitted and not founding.members_with_data:
+        log.warning(
+            "beginning cluster %s without an answer of %s. If it is not new, stop this node",
+            identity.cluster_id,
+            _addresses(identity, omitted),
+        )
+
+
+def _log_wait(founding: Founding, identity: Identity, patience_s: float) -> None:
+    silent = founding.silent_members(monotonic_us())
+    if founding.members_with_data:
+        log.info(
+            "this node has no data, and node %d has: it waits for a leader to send them",
+            founding.members_with_data[0],
+        )
+    elif silent:
+        limit = (
+            ": with --rejoin, a cluster begins only when all its members run"
+            if math.isinf(patience_s)
+            else f", {patience_s:g} s at most if a majority runs"
+        )
+        log.info(
+            "the first election of cluster %s waits for %s%s",
+            identity.cluster_id,
+            _addresses(identity, silent),
+            limit,
+        )
+
+
+def _addresses(identity: Identity, nodes: Sequence[NodeId]) -> str:
+    members = (member for member in identity.members if member.id in nodes)
+    return ", ".join(member.client_address or member.peer_address for member in members)
+
+
+async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> NodeStatus | None:
+    """Returns the status of a member, if it answers, and updates its entry in `refusals`."""
+    try:
+        status = await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+    except NoAnswerError as error:
+        # Without a leader, or after many failures, a wrong password is not checked.
+        if isinstance(error, AccessRefusedError | UncheckedLoginError):
+            refusals[server] = str(error)
+        elif isinstance(error.__cause__, ConnectionRefusedError):  # silence may be a slowed login
+            refusals.pop(server, None)
+        return None
+    refusals.pop(server, None)
+    return status
+
+
+def _doubt(cluster_id: str, refusals: dict[str, str]) -> str:
+    refusal = min(refusals.values()).rstrip(".")
+    return f"cannot tell whether cluster {cluster_id} exists already: {refusal}. {ACCESS_ADVICE}"
+
+
+def _command_to_admit(
+    status: NodeStatus, cluster_id: str, node: NodeId, data_id: str
+) -> str | None:
+    """Returns the command that admits an empty node; None if the cluster has yet to start."""
+    if status.cluster_id != cluster_id or not status.members:
+        return None
+    member = next((member for member in status.members if member.id == node), None)
+    if member is None:
+        return "add"
+    return None if member.data_id in {"", data_id} else "rejoin"
+
+
+def _reason(status: NodeStatus, own: Member, command: str) -> str:
+    there, here = status.client_address, own.client_address
+    return (
+        f"cluster {status.cluster_id} exists already, as node {status.id} says, and the data of "
+        f"node {own.id} are not here. Put them back, or, if they are lost, start this node on an "
+        f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
+        f"of --initialize and --member, and let it in with `quorate member {command} {here} "
+        f"--servers {there}`"
+    )
+
+
+def _reason_of_other_cluster(status: NodeStatus, cluster_id: str, own: Member) -> str:
+    there, here = status.client_address, own.client_address
+    return (
+        f"cluster {cluster_id} is not begun, because its member at {there} has the data of cluster "
+        f"{status.cluster_id}. If that cluster has replaced {cluster_id}, start this node on an "
+        f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
+        f"of --initialize and --member, and let it in with `quorate member add {here} --servers "
+        f"{there}`; with --rejoin, give `--initialize {status.cluster_id}`. If not, correct "
+        "--member"
+    )
+
+
+# --------------------------------------------------------------------- an existing cluster
+
+
+async def cluster_to_join(
+    servers: Sequence[str], node: NodeId, client_address: str, access: Callable[[], Access] = Access
+) -> str:
+    """Returns the id of a cluster, as soon as one of its nodes answers.
+
+    Args:
+        servers: client addresses of some nodes of the cluster.
+        node: the id of the new node.
+        client_address: where the new node serves clients.
+        access: returns how to log in at those nodes.
+
+    Raises:
+        AccessRefusedError: a node refuses the password or TLS, and no other one answers.
+    """
+    log.info("asking %s which cluster this is", ", ".join(servers))
+    now = asyncio.get_running_loop().time
+    logged, logged_at = "", 0.0
+    while True:
+        answers = await asyncio.gather(
+            *(_status_or_reason(server, access(), own=client_address) for server in servers)
+        )
+        for answer in answers:
+            if isinstance(answer, NodeStatus):
+                _log_advice(answer, node, client_address)
+                return answer.cluster_id
+        for answer in answers:
+            if isinstance(answer, AccessRefusedError):
+                raise answer
+        reasons = "; ".join(map(str, answers))
+        if reasons != logged or now() - logged_at >= _REPEAT_WARNING_S:
+            log.warning(
+                "no node of a cluster was found to join: %s. Asking on; if that is not what you "
+                "meant, stop this node and correct --join",
+                reasons,
+            )
+            logged, logged_at = reasons, now()
+        await asyncio.sleep(_ASK_CLUSTER_EVERY_S)
+
+
+async def _status_or_reason(server: str, access: Access, *, own: str) -> NodeStatus | NoAnswerError:
+    if server == own:
+        return NoAnswerError(f"{server} is this node's own address")
+    try:
+        return await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+    except NoAnswerError as error:
+        return error
+
+
+def _log_advice(status: NodeStatus, node: NodeId, client_address: str) -> None:
+    if any(member.id == node for member in status.members):
+        log.warning(
+            "cluster %s has a member %d already, with other data. If that is lost, "
+            "`quorate member rejoin %s` lets this node in; if not, choose another --id, and an "
+            "empty data directory",
+            status.cluster_id,
+            node,
+            client_address,
+        )
+    if status.leader is None:
+        log.warning(
+            "cluster %s has no leader now, and takes in no node without one: `quorate explain "
+            "--servers %s` says why",
+            status.cluster_id,
+            status.client_address,
+        )

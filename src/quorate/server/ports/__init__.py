@@ -1,0 +1,1 @@
+"""The sockets of a server, for clients and for other nodes."""

@@ -1,0 +1,295 @@
+"""New connections to a port with TLS, until their handshake is over.
+
+A handshake can take milliseconds of computing, and any machine can ask for one. So handshakes are
+computed in another thread, where OpenSSL runs without Python's lock. They get a share of one
+processor, in which the addresses take turns. When too many are pending, the address with the most
+loses its oldest. A flood therefore mainly delays itself.
+
+The first byte tells TLS from plain text. In the end the transport is handed to the port's protocol.
+"""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol, cast
+
+from quorate.node.auth.failed_logins import origin_of
+from quorate.runtime.clock import monotonic_us
+from quorate.runtime.net.tcp import acknowledge_now
+from quorate.runtime.tls.session import RECORD_BYTES, TlsSession, describe_failure
+from quorate.server.ports.connection_log import ConnectionLog
+from quorate.server.process.setup import report_failure
+from quorate.wire.peer_link import TLS_FIRST_BYTE
+
+TLS_TIMEOUT_S = 10.0
+"""From the start of a connection to the end of its handshake."""
+MAX_HANDSHAKE_BYTES = 128 * 1024
+"""The most that is read of a connection until then."""
+TIME_SHARE = 0.5
+"""The share of one processor for the handshakes of one port."""
+MAX_CREDIT_US = 200_000
+"""Unused time is saved up to this, so that a pool of connections opens at full speed."""
+BATCH_STEPS = 8
+"""Steps of different handshakes that the thread gets at a time."""
+
+
+class Successor(Protocol):
+    """The asyncio protocol that serves a connection after the handshake."""
+
+    def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Starts with a connection, of which up to `RECORD_BYTES` were read already."""
+
+
+class Handshakes:
+    """The pending connections of one port.
+
+    Args:
+        context: returns the present TLS context.
+        successor: makes the protocol for a connection; its argument is None for plain text.
+        plain_refusal: the answer to plain text; None if that is accepted.
+        limit: of pending connections.
+        log: for refusals.
+    """
+
+    def __init__(
+        self,
+        context: Callable[[], ssl.SSLContext],
+        successor: Callable[[TlsSession | None], Successor],
+        *,
+        plain_refusal: bytes | None,
+        limit: int,
+        log: ConnectionLog,
+    ) -> None:
+        self.context = context
+        self.successor = successor
+        self.plain_refusal = plain_refusal
+        self.refusals = log
+        self.buffer = memoryview(bytearray(RECORD_BYTES))
+        self._limit = limit
+        self._is_closed = False
+        self._pending = _ByOrigin()
+        self._waiting = _ByOrigin()  # those with input
+        self._credit_us = float(MAX_CREDIT_US)
+        self._credited_at = monotonic_us()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
+        self._working: asyncio.Task[None] | None = None
+
+    def new_protocol(self) -> asyncio.BaseProtocol:
+        """Returns the protocol for a new connection."""
+        return _Handshake(self)
+
+    def close(self) -> None:
+        """Ends all pending connections."""
+        while self._pending:
+            self._pending.take_in_turn().abort()
+        if self._working is not None:
+            self._working.cancel()
+        self._thread.shutdown(wait=False)
+        self._is_closed = True
+
+    def add(self, handshake: "_Handshake") -> None:
+        """Counts a new connection, and makes room for it."""
+        self._pending.add(handshake)
+        if self._is_closed:
+            handshake.abort()
+        elif len(self._pending) > self._limit:
+            reason = f"{self._limit} TLS handshakes are pending, the most from this address"
+            self._pending.oldest_of_busiest().expire(reason)
+
+    def remove(self, handshake: "_Handshake") -> None:
+        """Forgets a connection."""
+        self._pending.discard(handshake)
+        self._waiting.discard(handshake)
+
+    def enqueue(self, handshake: "_Handshake") -> None:
+        """Has the next step of a handshake made in its turn."""
+        self._waiting.add(handshake)
+        if self._working is None or self._working.done():
+            self._working = asyncio.create_task(self._work())
+            self._working.add_done_callback(report_failure)
+
+    async def _work(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._waiting:
+            count = min(BATCH_STEPS, len(self._waiting))
+            batch = [self._waiting.take_in_turn() for _ in range(count)]
+            used_us = await loop.run_in_executor(self._thread, _compute, batch)
+            for handshake in batch:
+                handshake.finish_step()
+            now = monotonic_us()
+            earned_us = (now - self._credited_at) * TIME_SHARE
+            self._credit_us = min(MAX_CREDIT_US, self._credit_us + earned_us) - used_us
+            self._credited_at = now
+            if self._credit_us < 0:
+                await asyncio.sleep(-self._credit_us / TIME_SHARE / 1e6)
+
+
+def _compute(batch: list["_Handshake"]) -> int:
+    """Returns the processor time that it took, in microseconds."""
+    began_ns = time.thread_time_ns()
+    for handshake in batch:
+        handshake.compute_step()
+    return (time.thread_time_ns() - began_ns) // 1000
+
+
+class _ByOrigin:
+    """A queue of connections for each address, or network of IPv6."""
+
+    def __init__(self) -> None:
+        self._queues: dict[str, dict[_Handshake, None]] = {}
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, handshake: "_Handshake") -> None:
+        self._queues.setdefault(handshake.origin, {})[handshake] = None
+        self._count += 1
+
+    def discard(self, handshake: "_Handshake") -> None:
+        queue = self._queues.get(handshake.origin, {})
+        if handshake in queue:
+            self._count -= 1
+            del queue[handshake]
+            if not queue:
+                del self._queues[handshake.origin]
+
+    def oldest_of_busiest(self) -> "_Handshake":
+        longest = max(self._queues.values(), key=len)
+        return next(iter(longest))
+
+    def take_in_turn(self) -> "_Handshake":
+        origin = next(iter(self._queues))
+        queue = self._queues[origin] = self._queues.pop(origin)  # behind the others
+        handshake = next(iter(queue))
+        self.discard(handshake)
+        return handshake
+
+
+class _Handshake(asyncio.BufferedProtocol):
+    """One pending connection. Nothing more is read while its input waits for a step."""
+
+    def __init__(self, owner: Handshakes) -> None:
+        self.origin = ""
+        self._host = ""
+        self._port = 0
+        self._owner = owner
+        self._transport: asyncio.Transport
+        self._timer: asyncio.TimerHandle
+        self._session: TlsSession | None = None
+        self._input = b""
+        self._read_bytes = 0
+        self._is_refused = False
+        self._has_left = False
+        self._uses_tls = False
+        self._failure = ""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
+        self._host, self._port = (transport.get_extra_info("peername") or ("", 0))[:2]
+        self.origin = origin_of(self._host)
+        self._timer = asyncio.get_running_loop().call_later(
+            TLS_TIMEOUT_S, self.expire, f"no TLS handshake within {TLS_TIMEOUT_S:g} s"
+        )
+        if self._host:
+            self._owner.add(self)
+        else:  # it was reset before it was accepted
+            self.abort()
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
+        return self._owner.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._read_bytes += nbytes
+        if self._read_bytes > MAX_HANDSHAKE_BYTES:
+            self.expire("its TLS handshake is too long")
+        elif nbytes and not self._is_refused:
+            self._input = self._owner.buffer[:nbytes].tobytes()
+            self._transport.pause_reading()
+            self._uses_tls = self._uses_tls or self._input.startswith(TLS_FIRST_BYTE)
+            if self._uses_tls:
+                self._owner.enqueue(self)
+            else:  # the protocol must not change in the middle of a read
+                asyncio.get_running_loop().call_soon(self._handle_plain_text)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        self._leave()
+
+    def compute_step(self) -> None:
+        """Processes the input. Runs in the other thread, while the event loop leaves it alone."""
+        self._session = self._session or TlsSession(self._owner.context())
+        try:
+            self._session.shake_hands(self._input)
+        except ssl.SSLError as error:
+            self._failure = describe_failure(error)
+        self._input = b""
+
+    def finish_step(self) -> None:
+        """Sends what was computed."""
+        assert self._session is not None
+        if self._transport.is_closing():
+            return
+        if self._failure:
+            self._refuse(self._session.take_output(), self._failure)
+            return
+        # The last step has no answer, and Nagle's algorithm would delay the client's first command.
+        acknowledge_now(self._transport.get_extra_info("socket"))
+        self._transport.write(self._session.take_output())
+        if self._session.is_established:
+            self._hand_over()
+        else:
+            self._transport.resume_reading()
+
+    def expire(self, reason: str) -> None:
+        """Stops waiting for the handshake."""
+        if not self._uses_tls and self._owner.plain_refusal is None:
+            self._hand_over()  # a plain client may be silent for any time
+            return
+        if not self._is_refused:
+            self._log(f"broken off: {reason}")
+        self.abort()
+
+    def abort(self) -> None:
+        """Ends the connection at once."""
+        self._leave()
+        self._transport.abort()
+
+    def _handle_plain_text(self) -> None:
+        if self._has_left or self._transport.is_closing():
+            return
+        if self._owner.plain_refusal is None:
+            self._hand_over()
+        else:
+            self._refuse(self._owner.plain_refusal, "it does not use TLS")
+
+    def _refuse(self, answer: bytes, reason: str) -> None:
+        """Answers, and drops further input: closing with unread input could discard the answer."""
+        self._is_refused = True
+        self._log(f"refused: {reason}")
+        self._transport.write(answer)
+        self._transport.resume_reading()
+        try:
+            self._transport.write_eof()
+        except OSError:  # it was reset
+            self.abort()
+
+    def _hand_over(self) -> None:
+        self._leave()
+        transport = self._transport
+        if transport.is_closing():
+            return
+        successor = self._owner.successor(self._session)
+        transport.pause_reading()  # uvloop chooses how to read for a protocol when it resumes
+        transport.set_protocol(cast(asyncio.BaseProtocol, successor))
+        transport.resume_reading()
+        successor.take_over(transport, self._input)
+
+    def _leave(self) -> None:
+        self._has_left = True
+        self._timer.cancel()
+        self._owner.remove(self)
+
+    def _log(self, text: str) -> None:
+        self._owner.refusals.warn((self._host, self._port), text, asyncio.get_running_loop().time())

@@ -1,0 +1,243 @@
+"""Listens on the addresses that the operator gave, or says why that is impossible.
+
+A name may stand for several addresses, of both families. The server listens on all of them that its
+machine has, and on those that its machine gets later.
+"""
+
+import asyncio
+import contextlib
+import errno
+import ipaddress
+import logging
+import socket
+from collections.abc import Callable, Sequence
+
+from quorate.protocol.addresses import Address, parse_address
+from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
+from quorate.runtime.net.tcp import keep_alive
+from quorate.server.process.setup import report_failure
+
+BACKLOG = 1024
+"""Connections that may wait to be accepted, if the system allows as many."""
+OWN_NAME_TIMEOUT_S = 5.0
+"""How long the look-up of the server's own name may take at its start."""
+FOLLOW_NAMES_S = 5.0
+"""How often a server looks its own names up again."""
+_FIRST_FREE_PORT = 1024
+
+log = logging.getLogger("quorate")
+
+
+class CannotListenError(Exception):
+    """The server cannot listen on an address; the text says why and what to do."""
+
+
+class Listeners:
+    """Sockets that accept connections, until they are closed.
+
+    Attributes:
+        sockets: one for each address of the machine.
+        names: host names among the given addresses, which are looked up again and again.
+    """
+
+    def __init__(self) -> None:
+        self.sockets: list[socket.socket] = []
+        self.names: list[Address] = []
+        self._servers: list[asyncio.Server] = []
+        self._following: asyncio.Task[None] | None = None
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The bound addresses, `HOST:PORT`, without names."""
+        return tuple(_shown(*_bound(listening)) for listening in self.sockets)
+
+    def accepts(self, host: HostAddress, port: int) -> bool:
+        """Tells whether one of the sockets accepts connections to this address."""
+        for listening in self.sockets:
+            bound = _bound(listening)
+            takes_family = listening.family == host.family or _takes_both_families(listening)
+            if (
+                bound.port == port
+                and takes_family
+                and (bound.is_wildcard or bound.host == host.text)
+            ):
+                return True
+        return False
+
+    async def accept(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+        """Accepts connections from now on; `protocol` makes a protocol for each."""
+        for listening in self.sockets:
+            await self._accept(listening, protocol)
+        if self.names:
+            self._following = asyncio.create_task(self._follow_names(protocol))
+            self._following.add_done_callback(report_failure)
+
+    async def _accept(
+        self, listening: socket.socket, protocol: Callable[[], asyncio.BaseProtocol]
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        server = await loop.create_server(protocol, sock=listening, backlog=BACKLOG)
+        self._servers.append(server)
+
+    async def _follow_names(self, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
+        """Listens on further addresses of its names when the machine gets them."""
+        while True:
+            await asyncio.sleep(FOLLOW_NAMES_S)
+            for name in self.names:
+                for place in await _addresses_of(name.host):
+                    if self.accepts(place, name.port):
+                        continue
+                    # The machine may not have it yet, or too many files are open: try again later.
+                    with contextlib.suppress(OSError):
+                        await self._accept_at(place, name.port, protocol)
+                        new = _shown(place.text, name.port)
+                        log.info("%s leads elsewhere now: listening on %s too", name.host, new)
+
+    async def _accept_at(
+        self, place: HostAddress, port: int, protocol: Callable[[], asyncio.BaseProtocol]
+    ) -> None:
+        listening = _listening(place, port)
+        try:
+            await self._accept(listening, protocol)
+        except BaseException:
+            listening.close()
+            raise
+        self.sockets.append(listening)
+
+    def close(self) -> None:
+        """Accepts no more connections. Accepted ones stay open."""
+        if self._following is not None:
+            self._following.cancel()
+        for server in self._servers:
+            server.close()
+        for listening in self.sockets:
+            listening.close()
+
+
+async def listen(addresses: Sequence[str], *, kind: str) -> Listeners:
+    """Listens on all of these addresses.
+
+    Args:
+        addresses: `HOST:PORT`; a host may be a name. `0.0.0.0` stands for all IPv4 addresses of
+            the machine, `[::]` for those of both families.
+        kind: `client`, `peer` or `http`, for errors.
+
+    Raises:
+        CannotListenError: one of them cannot be used.
+    """
+    listeners = Listeners()
+    try:
+        # An address that includes others comes first.
+        for address in sorted(addresses, key=_narrowness):
+            await _add(address, listeners, kind)
+    except BaseException:
+        listeners.close()
+        raise
+    return listeners
+
+
+def _narrowness(address: str) -> int:
+    host = parse_address(address)
+    return 2 if not host.is_wildcard else int(":" not in host.host)
+
+
+async def _add(address: str, listeners: Listeners, kind: str) -> None:
+    """Listens on each address of this machine that `address` stands for; there must be one."""
+    host, port = parse_address(address)
+    try:
+        found = await find(host, timeout_s=OWN_NAME_TIMEOUT_S)
+    except HostNotFoundError as error:
+        raise CannotListenError(
+            f"cannot listen on the {kind} address {address}: {error}. Correct the name, let this "
+            f"machine know it (/etc/hosts), or say with --listen-{kind} where to listen"
+        ) from error
+    if not is_literal(host):
+        listeners.names.append(Address(host, port))
+    failures: list[tuple[HostAddress, OSError]] = []
+    for place in found.addresses:
+        if not listeners.accepts(place, port):
+            try:
+                listeners.sockets.append(_listening(place, port))
+            except OSError as error:
+                failures.append((place, error))
+    for place, failure in failures:
+        is_elsewhere = failure.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
+        if is_elsewhere and len(failures) < len(found.addresses):
+            log.warning("%s leads to %s too, which this machine does not have", host, place.text)
+            continue
+        shown = _shown(place.text, port)
+        leads_there = "" if shown == address else f", which is {shown} here"
+        advice = _advice(failure, port, f"--listen-{kind}")
+        raise CannotListenError(
+            f"cannot listen on the {kind} address {address}{leads_there}: {failure.strerror}. "
+            f"{advice}"
+        ) from failure
+
+
+async def _addresses_of(host: str) -> tuple[HostAddress, ...]:
+    """Returns the addresses of a name; none if the look-up fails."""
+    with contextlib.suppress(HostNotFoundError):
+        return (await find(host, timeout_s=OWN_NAME_TIMEOUT_S)).addresses
+    return ()
+
+
+def _listening(host: HostAddress, port: int) -> socket.socket:
+    listening = socket.socket(host.family, socket.SOCK_STREAM)
+    try:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if host.family == socket.AF_INET6:
+            is_wildcard = ipaddress.ip_address(host.text).is_unspecified
+            listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not is_wildcard)
+        listening.bind(host.with_port(port))
+        listening.listen(BACKLOG)
+        listening.setblocking(False)
+        keep_alive(listening)
+    except BaseException:
+        listening.close()
+        raise
+    return listening
+
+
+def _bound(listening: socket.socket) -> Address:
+    return Address(*listening.getsockname()[:2])
+
+
+def _takes_both_families(listening: socket.socket) -> bool:
+    return listening.family == socket.AF_INET6 and not listening.getsockopt(
+        socket.IPPROTO_IPV6, socket.IPV6_V6ONLY
+    )
+
+
+def _shown(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _advice(error: OSError, port: int, option: str) -> str:
+    """Returns what to do about an error of `bind` or `listen`."""
+    match error.errno:
+        case errno.EADDRINUSE:
+            return "Stop what uses it, or choose another"
+        case errno.EADDRNOTAVAIL:
+            return (
+                "This machine does not have that address, or not yet: start the node when the "
+                "network is up, or correct the address. If others reach the node there all the "
+                f"same, through NAT or a published port, say with {option} where to listen"
+            )
+        case errno.EAFNOSUPPORT:
+            return "This machine has no IPv6: use an IPv4 address"
+        case errno.EACCES | errno.EPERM if port < _FIRST_FREE_PORT:
+            return (
+                f"Ports below {_FIRST_FREE_PORT} are for the system: choose a higher one, or give "
+                "the node the right to it (CAP_NET_BIND_SERVICE)"
+            )
+        case errno.EACCES | errno.EPERM:
+            return "The system's rules forbid it to this user: choose another port, or allow it"
+        case errno.EINVAL | errno.ENODEV:
+            return (
+                "An address that begins with fe80 needs its network interface, as in "
+                f"[fe80::1%eth0]:{port}; better use another"
+            )
+        case errno.EMFILE | errno.ENFILE:
+            return "Too few open files are allowed: raise that limit (`ulimit -n`)"
+        case _:
+            return f"Choose another address, or say with {option} where to listen"

@@ -1,0 +1,163 @@
+"""The TLS of a running node: follows changes of its files, and warns before they expire."""
+
+import asyncio
+import contextlib
+import logging
+import ssl
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from quorate.node.findings.files import format_end
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import CertificateStatus
+from quorate.runtime.background import in_background
+from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.tls_settings import CertificateError, TlsSettings
+from quorate.server.process.setup import report_failure
+from quorate.wire.peer_certificate import Certificate, why_unproven
+
+if TYPE_CHECKING:
+    from quorate.runtime.tls.contexts import TlsContexts
+
+CHECK_FILES_S = 1.0
+"""How often the files are compared with those in use."""
+_DAY_MS = 86_400_000
+
+log = logging.getLogger("quorate")
+
+
+class NodeTls:
+    """The present TLS contexts of one node. Open connections keep those of their start.
+
+    Raises:
+        CertificateError: the files cannot be used.
+
+    Attributes:
+        settings: as given.
+        contexts: for new connections.
+        problem: why the files cannot be used as they are now; empty if they can.
+    """
+
+    def __init__(self, settings: TlsSettings, node: int, peer_address: str) -> None:
+        self.settings = settings
+        self._node = node
+        self._host = parse_address(peer_address).host
+        self._cluster_id = ""
+        self._contents = self._read_contents()
+        self.contexts = self._load()
+        self.problem = ""
+        self._is_reload_due = asyncio.Event()
+        self._next_warning_ms = 0
+        self._watching: asyncio.Task[None] | None = None
+
+    @property
+    def accepts_plain_text(self) -> bool:
+        """Whether clients and other nodes may connect without TLS."""
+        return self.settings.mode != "require"
+
+    def to_peers(self) -> ssl.SSLContext | None:
+        """Returns the context for a link to another node; None for plain text."""
+        return None if self.settings.mode == "allow" else self.contexts.to_peers
+
+    def as_client(self) -> ssl.SSLContext | None:
+        """Returns the context for the client port of another node; None for plain text."""
+        return None if self.settings.mode == "allow" else self.contexts.as_client
+
+    def statuses(self) -> tuple[CertificateStatus, ...]:
+        """Returns when the certificates in use expire."""
+        return self.contexts.statuses
+
+    def set_cluster(self, cluster_id: str) -> None:
+        """Requires of this certificate and of later ones that they prove the node in this cluster.
+
+        Raises:
+            CertificateError: the present one does not.
+        """
+        self._cluster_id = cluster_id
+        self._check_proof(self.contexts.own)
+
+    def watch(self, on_change: Callable[[], None]) -> None:
+        """Follows the files until `close`; calls `on_change` when new ones are in use."""
+        self._watching = asyncio.create_task(self._watch(on_change))
+        self._watching.add_done_callback(report_failure)
+
+    def reload(self) -> None:
+        """Has the files read at once, even if they have not changed."""
+        self._is_reload_due.set()
+
+    def close(self) -> None:
+        """Stops following the files."""
+        if self._watching is not None:
+            self._watching.cancel()
+
+    async def _watch(self, on_change: Callable[[], None]) -> None:
+        last_problem = ""
+        while True:
+            self._warn_of_expiry()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(CHECK_FILES_S):
+                    await self._is_reload_due.wait()
+            is_forced = self._is_reload_due.is_set()
+            self._is_reload_due.clear()
+            try:
+                if await self._use_new_files(is_forced=is_forced):
+                    on_change()
+            except CertificateError as error:
+                # Certificate and key are replaced one after the other, so one failure is normal.
+                if is_forced or str(error) == last_problem != self.problem:
+                    self.problem = str(error)
+                    log.warning("TLS goes on with its former files: %s", error)
+                last_problem = str(error)
+            else:
+                last_problem = self.problem = ""
+
+    async def _use_new_files(self, *, is_forced: bool) -> bool:
+        contents = await in_background(self._read_contents)
+        if contents == self._contents and not is_forced:
+            return False
+        self.contexts = await in_background(self._load)
+        self._contents, self._next_warning_ms = contents, 0
+        own = self.contexts.statuses[0]
+        log.info(
+            "the files for TLS were read anew: %s is valid until %s", own.file, format_end(own)
+        )
+        return True
+
+    def _read_contents(self) -> list[bytes]:
+        contents = []
+        for path in filter(None, self.settings.find_files(self._node)):
+            try:
+                contents.append(path.read_bytes())
+            except OSError:  # `_load` reports it
+                contents.append(b"")
+        return contents
+
+    def _load(self) -> "TlsContexts":
+        # A node without TLS saves the time and memory of importing `cryptography`.
+        from quorate.runtime.tls.contexts import load_contexts  # noqa: PLC0415
+
+        files = self.settings.find_files(self._node)
+        contexts = load_contexts(files, authenticates_clients=self.settings.authenticates_clients)
+        if self._cluster_id:
+            self._check_proof(contexts.own)
+        return contexts
+
+    def _check_proof(self, own: Certificate) -> None:
+        reason = why_unproven(own, self._cluster_id, self._node, [self._host])
+        if reason is not None:
+            raise CertificateError(f"{self.settings.find_files(self._node).cert}: {reason}")
+
+    def _warn_of_expiry(self) -> None:
+        now_ms = wall_clock_ms()
+        if now_ms < self._next_warning_ms:
+            return
+        for status in self.contexts.statuses:
+            if status.is_due(now_ms):
+                self._next_warning_ms = now_ms + _DAY_MS
+                log.warning(
+                    "%s (%s) %s %s: renew it. New connections fail from then on",
+                    status.file,
+                    status.subject,
+                    "expires" if status.expires_ms > now_ms else "expired",
+                    format_end(status),
+                )

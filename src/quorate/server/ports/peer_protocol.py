@@ -1,0 +1,310 @@
+"""One connection with another server: the socket and the timer around `wire.peer_link`."""
+
+import asyncio
+import math
+import socket
+import ssl
+import sys
+from typing import Protocol, cast
+
+from quorate.node.memory_plan import MemoryPlan
+from quorate.raft.configuration import NodeId
+from quorate.raft.messages import PeerMessage
+from quorate.runtime.clock import monotonic_us
+from quorate.runtime.net.tcp import keep_alive
+from quorate.runtime.tls.session import TlsSession, describe_failure
+from quorate.server.ports.connection_log import ConnectionLog
+from quorate.wire.clock_message import ClockMessage
+from quorate.wire.errors import PeerProtocolError, PeerRefusedError
+from quorate.wire.peer_certificate import Certificate
+from quorate.wire.peer_hello import Hello, Refusal
+from quorate.wire.peer_link import PeerConnection
+from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
+
+HANDSHAKE_TIMEOUT_S = 5.0
+"""A connection is aborted if it takes longer to be made, or until the other side's hello."""
+MAX_UNSENT_BYTES = 2 * LARGEST_REQUEST_BYTES
+"""Messages are dropped while a link has more than this to send.
+
+Heartbeats have to pass while the largest entry waits.
+"""
+UNACKNOWLEDGED_S = 5.0
+"""A connection is aborted when the other machine has acknowledged nothing for this time.
+
+By itself TCP would retry ever less often, and take long to notice that the network has come back.
+An idle connection is probed each second. So if a connection exists, the process at its other end
+runs, or ran a few seconds ago.
+"""
+
+
+class LinkOwner(Protocol):
+    """What a connection reports to."""
+
+    def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
+        """Returns why a certificate does not prove a node; None if it does."""
+
+    def hello_received(self, protocol: "PeerProtocol", theirs: Hello) -> None:
+        """Accepts or refuses the other side, by `accept` or `refuse`."""
+
+    def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
+        """Handles messages; none if a part of a large one was delivered, in either direction."""
+
+    def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
+        """Handles a question about this server's clock, or an answer about the other's."""
+
+    def carrying_changed(self, protocol: "PeerProtocol") -> None:
+        """Handles the start or the end of a large message's way to the other side."""
+
+    def refused(self, protocol: "PeerProtocol", error: PeerRefusedError) -> None:
+        """Handles a refusal of the other side."""
+
+    def link_lost(self, protocol: "PeerProtocol") -> None:
+        """Handles the end of the connection."""
+
+
+class PeerProtocol(asyncio.Protocol):
+    """One connection with another server, of either direction.
+
+    Args:
+        mine: this server's hello on it.
+        owner: receives hellos, messages and the end of the connection.
+        peer_log: logs why it was refused or aborted.
+        tls: None for plain text. On an incoming connection, its handshake is over.
+
+    Attributes:
+        peer: the server at the other end, once it is accepted.
+        certificate: of that server, once it proves the server.
+        trouble: why the connection was refused or aborted, if it was.
+        is_refused: one side does not accept the other.
+        is_carrying: a large message to the other side is on its way.
+        closed: set when the connection has ended.
+    """
+
+    def __init__(
+        self, mine: Hello, owner: LinkOwner, peer_log: ConnectionLog, tls: TlsSession | None = None
+    ) -> None:
+        self.mine = mine
+        self.peer: NodeId | None = None
+        self.certificate: Certificate | None = None
+        self.trouble = ""
+        self.is_refused = False
+        self.is_carrying = False
+        self.closed = asyncio.Event()
+        self._owner = owner
+        self._tls = tls
+        self._peer_log = peer_log
+        self._connection = PeerConnection(mine)
+        # Large messages that wait for their pieces do not count: they share the bytes of the log.
+        self._max_buffered_bytes = MAX_UNSENT_BYTES
+        if mine.memory_bytes:
+            self._max_buffered_bytes = MemoryPlan(mine.memory_bytes).peer_bytes
+        self._transport: asyncio.Transport | None = None
+        self._address = ("", 0)
+        self._is_unwanted = False
+        self._handshake_limit: asyncio.TimerHandle
+        self._made_at = 0
+
+    def host_of(self, announced: str) -> str:
+        """Returns where the other side connects from, if it announces this address; else ""."""
+        hello = self._connection.hello
+        return self._address[0] if hello is not None and hello.peer_address == announced else ""
+
+    # ------------------------------------------------------------------ events of the socket
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Starts TLS or sends this server's hello, if this server has connected."""
+        transport = cast(asyncio.Transport, transport)  # uvloop has another class
+        self._transport = transport
+        self._handshake_limit = asyncio.get_running_loop().call_later(
+            HANDSHAKE_TIMEOUT_S, self.abort, f"no hello came within {HANDSHAKE_TIMEOUT_S:g} s"
+        )
+        address = transport.get_extra_info("peername")
+        if address is None or self._is_unwanted:
+            transport.abort()  # it was reset before it was accepted, or it comes too late
+            return
+        # Kept for the log: the kernel forgets it when the other side resets the connection.
+        self._address = address[:2]
+        try:
+            _limit_silence(transport.get_extra_info("socket"))
+        except OSError as error:  # macOS refuses it once the connection has been reset
+            self.abort(error.strerror or str(error))
+            return
+        self._made_at = monotonic_us()
+        if self.mine.to is None:
+            return
+        if self._tls is None:
+            self._write(self._connection.greet())
+        else:
+            self.data_received(b"")
+
+    def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Starts with a connection from which `server.ports.handshakes` has read this data."""
+        self.connection_made(transport)
+        if not transport.is_closing():
+            self.data_received(data)
+
+    def data_received(self, data: bytes) -> None:
+        """Passes on the hello, then the messages."""
+        if self._tls is not None:
+            plain = self._decrypt(self._tls, data)
+            if plain is None:
+                return
+            data = plain
+        try:
+            messages = self._connection.receive(data)
+        except PeerProtocolError as error:
+            self._fail(error)
+            return
+        if self.peer is not None:
+            self._deliver(messages)
+        elif self._connection.hello is not None and self._verify(self._connection.hello.sender):
+            self._owner.hello_received(self, self._connection.hello)
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        """Reports the end."""
+        self._handshake_limit.cancel()
+        if self._tls is not None and not (self._tls.is_established or self._is_unwanted):
+            self._log("ended in the TLS handshake: the other node stops, or has no certificate")
+        self.closed.set()
+        self._owner.link_lost(self)
+
+    def _decrypt(self, tls: TlsSession, data: bytes) -> bytes | None:
+        """Returns plain text; None during the handshake and after a failure."""
+        assert self._transport is not None
+        try:
+            if tls.is_established:
+                return tls.decrypt(data)
+            is_over = tls.shake_hands(data)
+        except ssl.SSLError as error:
+            self._transport.write(tls.take_output())
+            self.is_refused = self.peer is None
+            self._log(
+                f"{'refused' if self.is_refused else 'broken off'}: {describe_failure(error)}"
+            )
+            self.close()
+            return None
+        self._transport.write(tls.take_output())
+        assert self.mine.to is not None
+        if is_over and self._verify(self.mine.to):
+            self._made_at = monotonic_us()
+            self._write(self._connection.greet())
+        return None
+
+    def _verify(self, node: NodeId) -> bool:
+        """Refuses the other side if its certificate does not prove a node; else returns True."""
+        if self._tls is None:
+            return True
+        certificate = self._tls.certificate()
+        reason = self._owner.why_unproven(node, certificate)
+        if reason is None:
+            self.certificate = certificate
+        else:
+            self.refuse(Refusal(reason))
+        return reason is None
+
+    def _deliver(self, messages: list[PeerMessage]) -> None:
+        assert self.peer is not None
+        # Mostly there are small messages and nothing else, and then this is not due.
+        if self.is_carrying or self._connection.owes_receipt or not messages:
+            output = self._connection.take_output(monotonic_us())
+            if output:
+                self._write(output)
+            self._note_carrying()
+        if (about_clocks := self._connection.clock_message) is not None:
+            self._connection.clock_message = None
+            self._owner.clock_message_received(self, about_clocks)
+            if not messages:
+                return  # that would be taken for a part of a large message
+        self._owner.received(self.peer, messages)
+
+    def _fail(self, error: PeerProtocolError) -> None:
+        self.is_refused = isinstance(error, PeerRefusedError)
+        self.abort(str(error))
+        # A refusal can end this node for ever, so that of an unknown caller does not count.
+        is_known = self.mine.to is not None or self.peer is not None
+        if isinstance(error, PeerRefusedError) and is_known:
+            self._owner.refused(self, error)
+
+    # ------------------------------------------------------------------ what to do with it
+
+    def accept(self) -> None:
+        """Lets messages pass, after this server's hello if the other one has connected."""
+        assert self._connection.hello is not None
+        self.peer = self._connection.hello.sender
+        self._handshake_limit.cancel()
+        if self.mine.to is None:
+            self._write(self._connection.greet())
+        try:
+            messages = self._connection.accept(round_trip_us=monotonic_us() - self._made_at)
+        except PeerProtocolError as error:
+            self._fail(error)
+        else:
+            if messages or self._connection.owes_receipt:  # a connection alone moves nothing
+                self._deliver(messages)
+
+    def refuse(self, refusal: Refusal) -> None:
+        """Tells the other side why it is not accepted, and closes the connection."""
+        assert self._transport is not None
+        self.is_refused = True
+        self._log(f"refused: {refusal.reason}")
+        final_bytes = self._connection.refuse(
+            refusal.reason, was_removed=refusal.was_removed, is_outdated=refusal.is_outdated
+        )
+        self._write(final_bytes)
+        self._transport.close()
+
+    def dismiss(self, reason: str) -> None:
+        """Tells the other side, which was accepted, that it was removed; it has to hang up."""
+        self._log(f"dismissed: {reason}")
+        self._write(self._connection.dismiss(reason))
+
+    def send(self, messages: list[PeerMessage]) -> None:
+        """Sends messages together, or drops them if too much is unsent already."""
+        assert self._transport is not None
+        if self._is_unwanted:  # this server's hello on it may be out of date
+            return
+        buffered = self._transport.get_write_buffer_size()
+        unsent = buffered + self._connection.waiting_bytes
+        if buffered < self._max_buffered_bytes and unsent < MAX_UNSENT_BYTES:
+            self._write(self._connection.send(messages, monotonic_us()))
+            self._note_carrying()
+
+    def send_clock_message(self, message: ClockMessage) -> None:
+        """Sends a message about clocks, or drops it if it would have to wait."""
+        assert self._transport is not None
+        if not self._transport.is_closing() and not self._transport.get_write_buffer_size():
+            self._write(self._connection.send_clock_message(message))
+
+    def close(self) -> None:
+        """Closes the connection when all is sent, or as soon as it is made."""
+        self._is_unwanted = True
+        if self._transport is not None:
+            self._transport.close()
+
+    def abort(self, reason: str) -> None:
+        """Ends the connection at once, whatever is unsent, and logs why."""
+        self._is_unwanted = True
+        if self._transport is not None:
+            self._log(f"broken off: {reason}")
+            self._transport.abort()
+
+    def _write(self, data: bytes) -> None:
+        assert self._transport is not None
+        self._transport.write(data if self._tls is None else self._tls.encrypt(data))
+
+    def _note_carrying(self) -> None:
+        if self._connection.is_carrying != self.is_carrying:
+            self.is_carrying = not self.is_carrying
+            self._owner.carrying_changed(self)
+
+    def _log(self, text: str) -> None:
+        self.trouble = text
+        self._peer_log.warn(self._address, text, asyncio.get_running_loop().time())
+
+
+def _limit_silence(connection: socket.socket) -> None:
+    """Has the kernel end a connection whose other machine is silent."""
+    keep_alive(connection, idle_s=1, interval_s=1, probes=math.ceil(UNACKNOWLEDGED_S))
+    if sys.platform == "linux":  # others have no such limit for one connection
+        limit_ms = round(UNACKNOWLEDGED_S * 1000)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)

@@ -1,0 +1,1 @@
+"""The process of a server: signals, memory, output and log."""

@@ -1,0 +1,398 @@
+"""Runs a user's own state machine on several nodes, inside the user's process.
+
+Each node is a whole Quorate server without a port for clients: the same Raft, log, snapshots and
+sessions. Calls come from this process.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import random
+import secrets
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from types import TracebackType
+from typing import Generic, Self, TypeVar
+
+import msgspec
+
+from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, exception_of
+from quorate.node.connections.request_sizes import REQUEST_BYTES
+from quorate.node.connections.requests import Read, Request, Write
+from quorate.node.node import Node
+from quorate.node.service import Service
+from quorate.node.settings import NodeSettings
+from quorate.protocol.replies import ErrorReply
+from quorate.protocol.status import NodeInfo
+from quorate.raft.configuration import Member, NodeId
+from quorate.replica.failures import ApplyError
+from quorate.replica.state_machine import StateMachine
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.disk.log_writer import LogWriter
+from quorate.server.disk.snapshot_worker import SnapshotWorker
+from quorate.server.driver import Driver
+from quorate.server.founding import attend_founding
+from quorate.server.ports.listening import listen
+from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.peer_links import PeerLinks
+from quorate.server.process.finding_log import warn_without_leader
+from quorate.server.process.setup import report_failure
+from quorate.storage.identity import has_identity
+from quorate.storage.store import Store
+from quorate.wire.announcement import COMPARISON, FEATURES
+from quorate.wire.peer_hello import Hello
+from quorate.wire.resp_client import ReceivedReply, ReplyParser
+from quorate.wire.resp_reply import RespVersion, encode_reply
+
+FOUNDING_PATIENCE_S = 0.5
+"""How long a new cluster waits for members that do not answer. Its first calls wait meanwhile."""
+
+_log = logging.getLogger("quorate")
+
+QueryT = TypeVar("QueryT")
+ResultT = TypeVar("ResultT")
+
+
+class ReplicatedMachine(Generic[QueryT, ResultT]):
+    """A state machine of which each node of a cluster holds a copy.
+
+    All nodes execute the same commands, in the same order and exactly once. Use it as an
+    asynchronous context manager:
+
+        async with ReplicatedMachine(Counter, node=1, members=MEMBERS, directory="one") as counter:
+            await counter.apply(b"5")
+
+    Args:
+        new_machine: makes the machine in its first state; usually its class.
+        node: id of this node.
+        members: the address `HOST:PORT` of every node, this one included, by id. It is the same on
+            all nodes.
+        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        cluster: name of the cluster. Nodes of clusters with different names refuse each other.
+        settings: limits and timeouts.
+        tls: certificates, by which the nodes prove themselves and encrypt; None for plain text.
+    """
+
+    def __init__(
+        self,
+        new_machine: Callable[[], StateMachine[QueryT, ResultT]],
+        *,
+        node: int,
+        members: Mapping[int, str],
+        directory: str | os.PathLike[str],
+        cluster: str = "machine",
+        settings: NodeSettings | None = None,
+        tls: TlsSettings | None = None,
+    ) -> None:
+        if node not in members:
+            raise ValueError(f"node {node} is not among the members {sorted(members)}")
+        self._service = Service(lambda: _Machine(new_machine()), _encode_machine_reply)
+        self._node_id = NodeId(node)
+        self._members = tuple(
+            Member(NodeId(member), address) for member, address in sorted(members.items())
+        )
+        self._directory = directory
+        self._cluster = cluster
+        self._settings = settings or NodeSettings()
+        self._tls = tls
+        self._stack = contextlib.AsyncExitStack()
+        self._node: Node | None = None
+        self._driver: Driver | None = None
+        self._is_leaving = False
+        self._client = _LocalClient()
+        self._connection = 0
+
+    # ------------------------------------------------------------------ calls
+
+    async def apply(self, command: bytes) -> bytes:
+        """Executes a command once on every node; returns the machine's reply.
+
+        Raises:
+            NotExecutedError: there was no leader in time. The command will never be executed.
+            OutcomeUnknownError: the command was executed once or not at all.
+        """
+        if len(command) > self._settings.limits.max_value_bytes:
+            raise ValueError(
+                f"a command has at most {self._settings.limits.max_value_bytes} bytes, not "
+                f"{len(command)}"
+            )
+        reply = await self._call(Write(_as_bytes(command)), size=len(command))
+        assert isinstance(reply, bytes)
+        return reply
+
+    async def query(self, query: QueryT) -> ResultT:
+        """Answers a question from a state that has every command finished before this call.
+
+        Raises:
+            UnavailableError: there was no leader in time.
+            Exception: whatever the machine raises.
+        """
+        answers: list[ResultT | _QueryError] = []
+        # The result stays in this process, so it is not encoded.
+        await self._call(Read(query, answers.append), size=0)  # type: ignore[arg-type]
+        answer = answers[0]
+        if isinstance(answer, _QueryError):
+            raise answer.error
+        return answer
+
+    @property
+    def leader(self) -> int | None:
+        """The id of the node that leads, as far as this node knows."""
+        return None if self._node is None else self._node.raft.leader
+
+    async def _call(self, request: Request, *, size: int) -> ReceivedReply:
+        if self._client.failure is not None:
+            raise self._client.failure
+        if self._driver is None or self._is_leaving:
+            raise NotExecutedError("the node is not running: use it within `async with`")
+        future: asyncio.Future[ReceivedReply] = asyncio.get_running_loop().create_future()
+        self._client.waiting.append(future)
+        self._driver.clients.request(self._connection, request, size=REQUEST_BYTES + size)
+        reply = await future
+        if isinstance(reply, ErrorReply):
+            raise exception_of(reply.code)(f"{reply.code} {reply.text}")
+        return reply
+
+    # ------------------------------------------------------------------ the node
+
+    async def __aenter__(self) -> Self:
+        """Starts the node.
+
+        Raises:
+            CannotListenError: its address is in use or does not belong to this machine.
+            StorageError: its data directory cannot be used.
+            ValueError: the directory belongs to another node or cluster, or the files for TLS
+                cannot be used.
+        """
+        async with self._stack:
+            await self._start()
+            self._stack = self._stack.pop_all()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Hands leadership over and stops the node."""
+        await self._stack.aclose()
+
+    async def _start(self) -> None:
+        loop = asyncio.get_running_loop()
+        enter = self._stack.enter_context
+        address = next(m.peer_address for m in self._members if m.id == self._node_id)
+        tls = None
+        if self._tls is not None:
+            tls = enter(contextlib.closing(NodeTls(self._tls, self._node_id, address)))
+            tls.set_cluster(self._cluster)
+        listeners = enter(contextlib.closing(await listen((address,), kind="peer")))
+        store = self._open_store(enter(DirectoryDisk(self._directory, create=True)))
+        enter(contextlib.closing(store))
+        log = LogWriter(store, loop, on_failure=self._fail, on_warning=_log.warning)
+        enter(contextlib.closing(log))
+        snapshots = SnapshotWorker(
+            store.snapshots, loop, on_failure=self._fail, on_warning=_log.warning
+        )
+        enter(contextlib.closing(snapshots))
+        identity = store.identity
+        rng = random.Random(secrets.randbits(64))
+        node = Node(
+            identity,
+            durable=store.take_durable_state(),
+            rng=rng,
+            now=monotonic_us(),
+            settings=self._settings,
+            raft_state_bytes=store.raft_state_bytes,
+            info=NodeInfo(
+                peer_address=address,
+                cluster_id=identity.cluster_id,
+                data_id=identity.data_id,
+                started_ms=wall_clock_ms(),
+            ),
+            service=self._service,
+        )
+        hello = Hello(
+            cluster_id=identity.cluster_id,
+            sender=identity.node,
+            to=None,
+            data_id=identity.data_id,
+            boot=identity.boot,
+            client_address="",
+            peer_address=address,
+            life=secrets.token_hex(8),
+            levels=self._settings.levels,
+            # A program's machine has no quarantine that an operator could end.
+            features=tuple(each for each in FEATURES if each != COMPARISON),
+            first_term=node.raft.current_term,
+            first_index=node.raft.last_index,
+        )
+        links = PeerLinks(
+            hello,
+            node.raft.membership,
+            store=store,
+            founding=node.founding,
+            rng=rng,
+            given_addresses={member.id: member.peer_address for member in self._members},
+            on_failure=self._fail,
+            tls=tls,
+        )
+        if tls is not None:
+            tls.watch(links.end_revoked_links)
+        driver = Driver(
+            node, loop, peers=links, log=log, snapshots=snapshots, on_failure=self._fail
+        )
+        log.start(driver.written)
+        snapshots.start(driver)
+        links.start(driver)
+        self._node, self._driver, self._client = node, driver, _LocalClient()
+        self._connection = driver.clients.connected(self._client)
+        self._stack.push_async_callback(links.close)
+        self._stack.push_async_callback(self._stop)
+        await listeners.accept(links.incoming_protocol)
+        driver.start()
+        founding = attend_founding(node.founding, links, identity, patience_s=FOUNDING_PATIENCE_S)
+        attending = asyncio.create_task(founding)
+        attending.add_done_callback(report_failure)
+        self._stack.callback(attending.cancel)
+        self._stack.callback(loop.create_task(warn_without_leader(node.raft)).cancel)
+
+    def _open_store(self, disk: DirectoryDisk) -> Store:
+        if not has_identity(disk):
+            Store.initialize(
+                disk,
+                cluster_id=self._cluster,
+                node=self._node_id,
+                data_id=secrets.token_hex(16),
+                members=self._members,
+            )
+        store = Store.open(disk)
+        if (store.identity.node, store.identity.cluster_id) != (self._node_id, self._cluster):
+            store.close()
+            raise ValueError(
+                f"{self._directory} belongs to node {store.identity.node} of cluster "
+                f"{store.identity.cluster_id!r}: give node {self._node_id} of cluster "
+                f"{self._cluster!r} a directory of its own"
+            )
+        return store
+
+    async def _stop(self) -> None:
+        driver = self._driver
+        if driver is None:
+            return
+        self._is_leaving = True
+        try:
+            if self._client.failure is None:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(self._settings.stop_timeout_s):
+                        await driver.leave()
+        finally:  # also if the program does not want to wait for that
+            driver.stop()
+            self._driver, self._is_leaving = None, False
+            self._client.end(OutcomeUnknownError("the node was stopped"))
+
+    def _fail(self, error: BaseException) -> None:
+        """Stops the node after an error of its disk or machine.
+
+        Its state is unknown then, so it must not go on. Every call raises the error from now on.
+        """
+        _log.error("node %d has stopped: %r", self._node_id, error, exc_info=error)
+        if self._driver is not None:
+            self._driver.stop()
+        if isinstance(error, ApplyError):
+            error = error.original  # callers catch the exceptions of their own machine
+        self._client.failure = error
+        self._client.end(error)
+
+
+class _QueryError(msgspec.Struct, frozen=True):
+    """An error that a machine has raised in `query`."""
+
+    error: Exception
+
+
+def _as_bytes(data: bytes | bytearray | memoryview) -> bytes:
+    """Accepts a bytearray or a memoryview too, which the compiled core would refuse."""
+    return data if isinstance(data, bytes) else bytes(memoryview(data))
+
+
+class _Machine(Generic[QueryT, ResultT]):
+    """A user's machine. An error in `query` concerns its caller alone, and not the node."""
+
+    def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
+        self._machine = machine
+
+    def apply(self, command: bytes) -> bytes:
+        return _as_bytes(self._machine.apply(command))
+
+    def query(self, query: QueryT, /) -> ResultT | _QueryError:
+        try:
+            return self._machine.query(query)
+        except Exception as error:  # noqa: BLE001 - passed on to the caller
+            return _QueryError(error)
+
+    def snapshot(self) -> Iterator[bytes]:
+        return map(_as_bytes, self._machine.snapshot())
+
+    def restore(self, section: bytes) -> None:
+        self._machine.restore(section)
+
+    def dismantle(self) -> Iterator[None]:
+        return self._machine.dismantle()
+
+    def digest(self) -> bytes:
+        return self._machine.digest()
+
+
+class _LocalClient:
+    """The calls of this process, as one client of the node.
+
+    Attributes:
+        waiting: one future for each call without a reply, in order.
+        failure: why the node does not run any more.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[asyncio.Future[ReceivedReply]] = deque()
+        self.failure: BaseException | None = None
+        self._parser = ReplyParser()
+
+    def end(self, error: BaseException) -> None:
+        """Raises an error in all unanswered calls."""
+        while self.waiting:
+            future = self.waiting.popleft()
+            if not future.done():
+                future.set_exception(error)
+
+    # ------------------------------------------------------------------ as a `ClientConnection`
+
+    def send(self, data: bytes) -> None:
+        """Answers calls."""
+        for reply in self._parser.receive(data):
+            future = self.waiting.popleft()
+            if not future.done():  # else the call was cancelled
+                future.set_result(reply)
+
+    @property
+    def unsent_bytes(self) -> int:
+        """Always 0: replies are taken at once."""
+        return 0
+
+    def close_when_sent(self) -> None:
+        """Ends the calls that the node has not answered."""
+        self.end(OutcomeUnknownError("the node has ended the connection"))
+
+    finish_when_sent = abort = close_when_sent
+
+    def pause_reading(self) -> None:
+        """Does nothing: calls wait for their replies."""
+
+    def resume_reading(self) -> None:
+        """Does nothing: calls wait for their replies."""
+
+
+def _encode_machine_reply(reply: bytes, _version: RespVersion) -> bytes:
+    return encode_reply(reply, 2)

@@ -1,0 +1,142 @@
+"""The calls by which the page lists keys and shows their values, a bounded part at a time."""
+
+import re
+from collections import Counter
+from http import HTTPStatus
+from typing import Annotated
+
+import msgspec
+
+from quorate.server.web.messages import HttpError, HttpResponse, json_response
+from quorate.server.web.node_client import NodeClient, checked
+from quorate.server.web.visit import Visit
+
+SCAN_COUNT = 250
+MAX_SCANS = 40
+"""So one call looks at about 10,000 keys."""
+ENOUGH_NAMES = 100
+"""A call scans no further when it has found this many keys and prefixes."""
+SHOWN_STRING_BYTES = 16 * 1024
+SHOWN_ELEMENT_BYTES = 1024
+ELEMENTS_PER_CALL = 100
+ELEMENT_BYTES_PER_CALL = 1024 * 1024
+"""Fewer elements are read if their mean size says that they would exceed this."""
+_SEPARATOR = b":"
+_LENGTH_COMMANDS = {
+    b"string": "STRLEN",
+    b"list": "LLEN",
+    b"hash": "HLEN",
+    b"set": "SCARD",
+    b"zset": "ZCARD",
+}
+
+_Cursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}\Z")]  # too large for JavaScript
+_Database = Annotated[int, msgspec.Meta(ge=0, le=15)]
+
+
+class _Search(msgspec.Struct, forbid_unknown_fields=True):
+    database: _Database = 0
+    prefix: bytes = b""
+    contains: bytes = b""
+    cursor: _Cursor = "0"
+
+
+class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
+    key: bytes
+    database: _Database = 0
+    cursor: _Cursor = "0"
+
+
+class _Cut(msgspec.Struct):
+    """The beginning of a text, and the size of all of it."""
+
+    data: bytes
+    size: int
+
+
+async def list_keys(visit: Visit) -> HttpResponse:
+    """Answers the keys with a prefix. Unless a text is searched, longer prefixes are grouped."""
+    search, client = visit.arguments(_Search), visit.client
+    await _select(client, search.database)
+    pattern = _literal(search.prefix) + b"*"
+    if search.contains:
+        pattern += _literal(search.contains) + b"*"
+    keys: list[bytes] = []
+    groups: Counter[bytes] = Counter()
+    cursor = search.cursor.encode()
+    for _ in range(MAX_SCANS):
+        cursor, found = await client.call("SCAN", cursor, "MATCH", pattern, "COUNT", SCAN_COUNT)
+        for key in found:
+            end = -1 if search.contains else key.find(_SEPARATOR, len(search.prefix))
+            if end < 0:
+                keys.append(key)
+            else:
+                groups[key[: end + 1]] += 1
+        if cursor == b"0" or len(keys) + len(groups) >= ENOUGH_NAMES:
+            break
+    return json_response({"keys": keys, "groups": list(groups.items()), "cursor": cursor.decode()})
+
+
+async def show_key(visit: Visit) -> HttpResponse:
+    """Answers what a key is, and the rows of its value from a cursor on."""
+    lookup, client = visit.arguments(_Lookup), visit.client
+    key = lookup.key
+    await _select(client, lookup.database)
+    kind, ttl_ms, memory = await client.pipeline(
+        ("TYPE", key), ("PTTL", key), ("MEMORY", "USAGE", key)
+    )
+    kind = checked(kind)
+    if kind not in _LENGTH_COMMANDS:
+        raise HttpError(HTTPStatus.NOT_FOUND, "there is no such key: it may have expired")
+    length = await client.call(_LENGTH_COMMANDS[kind], key)
+    memory = memory if isinstance(memory, int) else None  # the user may lack the permission
+    count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
+    cursor, rows = await _read(client, kind, key, int(lookup.cursor), count=count, length=length)
+    return json_response(
+        {
+            "type": kind.decode(),
+            "ttl_ms": ttl_ms if isinstance(ttl_ms, int) else None,
+            "memory": memory,
+            "length": length,
+            "rows": rows,
+            "cursor": str(cursor),
+        }
+    )
+
+
+async def _read(
+    client: NodeClient, kind: bytes, key: bytes, start: int, *, count: int, length: int
+) -> tuple[int, list[list[_Cut]]]:
+    """Returns the next cursor, which is 0 at the end, and the rows."""
+    last = start + count - 1
+    following = last + 1 if last + 1 < length else 0
+    match kind:
+        case b"string":
+            return 0, [
+                [_Cut(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
+            ]
+        case b"list":
+            return following, _rows(await client.call("LRANGE", key, start, last), 1)
+        case b"zset":
+            return following, _rows(await client.call("ZRANGE", key, start, last, "WITHSCORES"), 2)
+        case b"hash":
+            cursor, found = await client.call("HSCAN", key, start, "COUNT", count)
+            return int(cursor), _rows(found, 2)
+        case _:
+            cursor, found = await client.call("SSCAN", key, start, "COUNT", count)
+            return int(cursor), _rows(found, 1)
+
+
+def _rows(elements: list[bytes], width: int) -> list[list[_Cut]]:
+    cells = [_Cut(element[:SHOWN_ELEMENT_BYTES], len(element)) for element in elements]
+    return [cells[start : start + width] for start in range(0, len(cells), width)]
+
+
+async def _select(client: NodeClient, database: int) -> None:
+    if database:  # a user of database 0 needs no permission for `SELECT`
+        await client.call("SELECT", database)
+
+
+def _literal(text: bytes) -> bytes:
+    """Returns the pattern that matches only this text."""
+    return re.sub(rb"[\\*?\[]", rb"\\\g<0>", text)

@@ -1,0 +1,150 @@
+"""A client of the node in the node's own process, for one HTTP request.
+
+It sends commands as any client does, with the address of the HTTP client. So logins, permissions,
+limits and the node's log treat both ports alike.
+"""
+
+import asyncio
+from http import HTTPStatus
+from typing import Any
+
+from quorate.node.connections.requests import EMPTY_QUERY, Read
+from quorate.protocol.replies import ErrorReply
+from quorate.server.ports.clients import Clients
+from quorate.server.web.messages import HttpError
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+
+MAX_REPLY_BYTES = 8 * 1024 * 1024
+"""Of the replies to commands that are sent together. More would take too long to copy."""
+
+Words = tuple[bytes | str | int, ...]
+
+_EMPTY_READ = Read(EMPTY_QUERY)
+_STATUSES = {
+    "NOAUTH": HTTPStatus.UNAUTHORIZED,
+    "WRONGPASS": HTTPStatus.UNAUTHORIZED,
+    "NOPERM": HTTPStatus.FORBIDDEN,
+    "ERR": HTTPStatus.CONFLICT,
+    "WRONGTYPE": HTTPStatus.CONFLICT,
+}
+
+
+def checked(reply: ReceivedReply) -> Any:  # noqa: ANN401 - the command decides the shape
+    """Returns a reply, or raises `HttpError` if it is an error."""
+    if isinstance(reply, ErrorReply):
+        raise http_error(reply)
+    return reply
+
+
+def http_error(reply: ErrorReply) -> HttpError:
+    return HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))
+
+
+class NodeClient:
+    """One connection to the node. Its calls raise `HttpError` if the node has ended it.
+
+    Args:
+        clients: of the node.
+        addresses: of the HTTP client, and the one that it has connected to.
+
+    Attributes:
+        id: of the connection.
+    """
+
+    def __init__(self, clients: Clients, addresses: tuple[str, str]) -> None:
+        self._clients = clients
+        self._parser = ReplyParser()
+        self._unsent = b""
+        self._replies: list[ReceivedReply] = []
+        self._reply_bytes = 0
+        self._is_paused = False
+        self._end: HttpError | None = None
+        self._has_news = asyncio.Event()
+        self.id = clients.connected(self, addresses)
+
+    async def call(self, *words: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
+        """Returns the reply to a command, or raises `HttpError` if it is an error."""
+        return checked((await self.pipeline(words))[0])
+
+    async def pipeline(self, *commands: Words) -> list[ReceivedReply]:
+        """Returns the replies to commands, errors included."""
+        self._submit(b"".join(encode_command(*words) for words in commands))
+        return await self._take_replies(len(commands))
+
+    def submit(self, *words: bytes) -> None:
+        """Sends a command; `next_reply` has to come before the next one."""
+        self._submit(encode_command(*words))
+
+    async def next_reply(self) -> ReceivedReply:
+        """Returns the reply to that command, which may be an error."""
+        return (await self._take_replies(1))[0]
+
+    async def confirm_read(self) -> None:
+        """Makes a linearizable read that needs no login, and drops its result."""
+        asyncio.get_running_loop().call_soon(self._request_read)
+        checked(await self.next_reply())
+
+    def close(self) -> None:
+        """Disconnects."""
+        self.abort()
+        asyncio.get_running_loop().call_soon(self._clients.lost, self.id)
+
+    async def _take_replies(self, count: int) -> list[ReceivedReply]:
+        while len(self._replies) < count:
+            if self._end is not None:
+                raise self._end
+            self._has_news.clear()
+            await self._has_news.wait()
+        replies, self._replies, self._reply_bytes = self._replies, [], 0
+        return replies
+
+    def _submit(self, commands: bytes) -> None:
+        self._unsent += commands
+        # Not in this task: an error of the node has to reach the event loop, which stops the node.
+        asyncio.get_running_loop().call_soon(self._feed)
+
+    def _feed(self) -> None:
+        while self._unsent and not self._is_paused and self._end is None:
+            buffer = self._clients.read_buffer()
+            data, self._unsent = self._unsent[: len(buffer)], self._unsent[len(buffer) :]
+            buffer[: len(data)] = data
+            self._clients.data(self.id, len(data))
+
+    def _request_read(self) -> None:
+        if self._end is None:
+            self._clients.request(self.id, _EMPTY_READ, size=0)
+
+    def _fail(self, status: HTTPStatus, text: str) -> None:
+        self._end = self._end or HttpError(status, text)
+        self._has_news.set()
+
+    # ------------------------------------------------------------------ `ClientConnection`
+
+    def send(self, data: bytes) -> None:
+        """Takes in replies."""
+        self._reply_bytes += len(data)
+        if self._reply_bytes > MAX_REPLY_BYTES:
+            self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")
+        elif self._end is None:
+            self._replies += self._parser.receive(data)
+            self._has_news.set()
+
+    @property
+    def unsent_bytes(self) -> int:
+        """None: replies are taken at once."""
+        return 0
+
+    def abort(self) -> None:
+        """Fails the calls that have no reply."""
+        self._fail(HTTPStatus.SERVICE_UNAVAILABLE, "the node has closed the connection: try again")
+
+    close_when_sent = finish_when_sent = abort
+
+    def pause_reading(self) -> None:
+        """Gives the node no more commands."""
+        self._is_paused = True
+
+    def resume_reading(self) -> None:
+        """Gives the node commands again."""
+        self._is_paused = False
+        asyncio.get_running_loop().call_soon(self._feed)

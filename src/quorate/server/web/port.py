@@ -1,0 +1,121 @@
+"""Accepts connections to the HTTP port, limits their number, and gives each a task.
+
+An error in such a task ends its connection and is logged. Unlike other errors of the server it is
+not fatal, because these tasks hold none of the node's state.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from quorate.node.auth.failed_logins import origin_of
+from quorate.server.ports.connection_log import ConnectionLog
+from quorate.server.ports.handshakes import Handshakes
+from quorate.server.ports.listening import Listeners, listen
+from quorate.server.ports.node_tls import NodeTls
+from quorate.server.process.setup import http_connection_limit
+from quorate.server.web.conversation import CLIENT_TIMEOUT_S, Conversation, Route
+from quorate.server.web.stream import HttpStream
+
+log = logging.getLogger("quorate")
+
+
+@contextlib.asynccontextmanager
+async def serving_http(
+    addresses: Sequence[str],
+    route: Route,
+    tls: NodeTls | None,
+    *,
+    timeout_s: float = CLIENT_TIMEOUT_S,
+) -> AsyncIterator[Listeners]:
+    """Serves HTTP on these addresses, if there are any, until the context is left.
+
+    With TLS, each address takes both HTTPS and plain HTTP; the route decides what each may do.
+
+    Raises:
+        CannotListenError: an address cannot be used.
+    """
+    limit = http_connection_limit()
+    connections = _Connections(route, limit=limit, timeout_s=timeout_s)
+    new_stream = partial(HttpStream, connections.add)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(connections.close)
+        listeners = await listen(addresses, kind="http")
+        if tls is None:
+            stack.callback(listeners.close)
+            await listeners.accept(new_stream)
+        else:
+            handshakes = Handshakes(
+                lambda: tls.contexts.from_browsers,
+                new_stream,
+                plain_refusal=None,
+                limit=limit,
+                log=ConnectionLog("HTTP"),
+            )
+            stack.callback(handshakes.close)
+            stack.callback(listeners.close)
+            await listeners.accept(handshakes.new_protocol)
+        for address in listeners.addresses:
+            log.info("the page is at %s://%s", "http" if tls is None else "https", address)
+        yield listeners
+
+
+class _Open(NamedTuple):
+    origin: str
+    conversation: Conversation
+    task: asyncio.Task[None]
+
+
+class _Connections:
+    """The open connections, the oldest first."""
+
+    def __init__(self, route: Route, *, limit: int, timeout_s: float) -> None:
+        self._route = route
+        self._limit = limit
+        self._timeout_s = timeout_s
+        self._open: dict[HttpStream, _Open] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._log = ConnectionLog("HTTP")
+
+    def add(self, stream: HttpStream) -> None:
+        conversation = Conversation(stream, self._route, timeout_s=self._timeout_s)
+        task = asyncio.create_task(conversation.run())
+        self._tasks.add(task)
+        task.add_done_callback(partial(self._ended, stream))
+        stream.lost.add_done_callback(lambda _: task.cancel())
+        self._open[stream] = _Open(origin_of(stream.host), conversation, task)
+        if len(self._open) > self._limit:
+            self._evict()
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _evict(self) -> None:
+        """Ends a connection of the address that has the most, so that health checks get through.
+
+        That is its oldest one without a request, or else its newest one.
+        """
+        ((busiest, _),) = Counter(each.origin for each in self._open.values()).most_common(1)
+        streams = [stream for stream, each in self._open.items() if each.origin == busiest]
+        waiting = (stream for stream in streams if self._open[stream].conversation.is_waiting)
+        stream = next(waiting, streams[-1])
+        self._open.pop(stream).task.cancel()
+        stream.abort()
+        self._warn(stream, f"closed: {self._limit} are open, the most from this address")
+
+    def _ended(self, stream: HttpStream, task: asyncio.Task[None]) -> None:
+        self._tasks.remove(task)
+        self._open.pop(stream, None)
+        stream.abort()
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._warn(stream, f"closed because of a bug, please report it: {error!r}")
+
+    def _warn(self, stream: HttpStream, text: str) -> None:
+        port = int(stream.addresses[0].rpartition(":")[2] or 0)
+        self._log.warn((stream.host, port), text, asyncio.get_running_loop().time())

@@ -1,0 +1,81 @@
+"""The calls by which the page looks at the cluster and at this node."""
+
+from itertools import islice
+
+from quorate.admin.explanation import explanation
+from quorate.client.connection.ask import cluster_of, leader_among, parse_status
+from quorate.node.requests.relayed import MAX_QUESTIONS
+from quorate.protocol.replies import ErrorReply
+from quorate.protocol.status import NodeStatus
+from quorate.server.web.messages import HttpResponse, json_response
+from quorate.server.web.visit import Visit
+
+MAX_SHOWN_CLIENTS = 500
+MAX_SLOW_COMMANDS = 128
+_ASKED_TOGETHER = MAX_QUESTIONS // 2  # leaves room for another page, and for an operator
+
+
+async def login(visit: Visit) -> HttpResponse:
+    """Says who the user is, and which node this is."""
+    await visit.check_admitted()
+    identity = visit.store.identity
+    user = visit.user.decode(errors="replace")
+    return json_response({"user": user, "node": identity.node, "cluster": identity.cluster_id})
+
+
+async def metrics(visit: Visit) -> HttpResponse:
+    """Answers in the text format of Prometheus."""
+    text = await visit.client.call("QUORATE.METRICS")
+    return HttpResponse(text, "text/plain; version=0.0.4; charset=utf-8")
+
+
+async def cluster(visit: Visit) -> HttpResponse:
+    """Answers the statuses of all members, and what `quorate explain` finds in them."""
+    own = parse_status(await visit.client.call("QUORATE.STATUS"))
+    assert own is not None
+    statuses, troubles = await _ask_members(visit, own)
+    findings, serves = explanation(statuses, troubles)
+    return json_response(
+        {
+            "serves": serves,
+            "findings": findings,
+            "members": (leader_among(statuses) or own).members,
+            "statuses": statuses,
+        }
+    )
+
+
+async def _ask_members(visit: Visit, own: NodeStatus) -> tuple[list[NodeStatus], dict[str, str]]:
+    """Returns the statuses by id, and by client address why the other members have none."""
+    statuses, troubles = [own], {}
+    others = [member for member in own.members if member.id != own.id]
+    for start in range(0, len(others), _ASKED_TOGETHER):
+        members = others[start : start + _ASKED_TOGETHER]
+        questions = [("QUORATE.ASK", member.id, "QUORATE.STATUS") for member in members]
+        for member, reply in zip(members, await visit.client.pipeline(*questions), strict=True):
+            status = parse_status(reply) if isinstance(reply, bytes) else None
+            if status is not None and cluster_of(status).matches(cluster_of(own)):
+                statuses.append(status)
+            elif isinstance(reply, ErrorReply):
+                troubles[member.client_address] = reply.text
+            else:
+                troubles[member.client_address] = "no node of this cluster answers there"
+    return sorted(statuses, key=lambda status: status.id), troubles
+
+
+async def clients(visit: Visit) -> HttpResponse:
+    """Answers the fields of `CLIENT LIST`, without the connection that asks."""
+    lines = (await visit.client.call("CLIENT", "LIST")).splitlines()
+    others = (line for line in lines if not line.startswith(b"id=%d " % visit.client.id))
+    shown = [
+        dict(field.partition("=")[::2] for field in line.decode(errors="replace").split(" "))
+        for line in islice(others, MAX_SHOWN_CLIENTS)
+    ]
+    return json_response({"count": len(lines) - 1, "clients": shown})
+
+
+async def slow_commands(visit: Visit) -> HttpResponse:
+    """Answers the entries of `SLOWLOG GET`, the newest first."""
+    names = ("id", "date_s", "duration_us", "words", "address", "name")
+    entries = await visit.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
+    return json_response([dict(zip(names, entry, strict=True)) for entry in entries])

@@ -1,0 +1,262 @@
+"""The date by which keys expire in a simulated cluster, and the checks that it is right.
+
+A key is gone from the first entry on that is dated at or after its deadline. So the dates that
+servers have applied tell exactly which keys a read may show. The date itself has to be right after
+each election, because the servers keep the time, and after an outage, because their clocks agree.
+If some clocks lie, an outage can make the date fall behind. Nothing can bring it ahead.
+
+All that holds for the stored date (`replica.calendar`), which a correction must not move.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from quorate.node.node import Node
+from quorate.raft.entry import EntryKind
+from quorate.replica.replica import EXPIRY_INTERVAL_US
+from quorate.testing.simulator.errors import HistoryError, InvariantError
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import FIRST_DATE_MS, SimulatedServer
+
+_INACCURACY_MS = 100
+"""A time to live is right within this, through any number of elections."""
+_APPENDED_WITHIN_MS = 150
+"""When a key expires, the leader appends an entry within this time."""
+_SLOW_COMMIT_MS = _APPENDED_WITHIN_MS - EXPIRY_INTERVAL_US // 1000
+"""A leader learns of the next deadline when it applies the entry for the one before it.
+
+If that entry takes longer than this, the next one cannot be appended in time.
+"""
+_KEEPS_TIME_US = 5_000_000
+"""Servers that have heard a leader within this time know the time."""
+
+
+class Moment(msgspec.Struct, frozen=True):
+    """What is known of the date at one moment.
+
+    Attributes:
+        applied_ms: the latest date of an entry that a server has applied.
+        present_ms: the date by the clock of the leader; 0 if there is none that may append entries.
+    """
+
+    applied_ms: int
+    present_ms: int
+
+
+class Dates:
+    """Watches the date.
+
+    Args:
+        scheduler: virtual time.
+        servers: the servers that run; more may be added to the list.
+
+    Attributes:
+        spread_ms: how far the clocks of servers may be wrong that do not lie.
+        liars: how many clocks lie.
+    """
+
+    def __init__(self, scheduler: Scheduler, servers: Sequence[SimulatedServer]) -> None:
+        self.spread_ms = 0
+        self.liars = 0
+        self._scheduler = scheduler
+        self._servers = servers
+        self._last_applied = 0
+        self._applied_ms = 0
+        self._leader: SimulatedServer | None = None
+        self._term = 0
+        self._is_checked = False
+        self._witnesses: list[Node] = []
+        self._heard_at = 0
+        self._time_was_kept = True
+        self._time_was_lost = False
+        self._behind_ms = 0
+        self._held_up_at = -_APPENDED_WITHIN_MS * 1000
+
+    @property
+    def _true_ms(self) -> int:
+        return FIRST_DATE_MS + self._scheduler.now // 1000
+
+    @property
+    def now(self) -> Moment:
+        """What is known of the present date."""
+        return Moment(self._applied_ms, 0 if self._is_held_up else self._present_ms)
+
+    @property
+    def _present_ms(self) -> int:
+        """The date by the clock of the leader; 0 if there is none."""
+        leader = self._leader
+        if leader is None or leader.node is None or not leader.node.raft.is_leader:
+            return 0
+        return _date_by(leader, leader.node)
+
+    @property
+    def _is_held_up(self) -> bool:
+        """Whether a transfer or a slow commit has kept the leader from appending entries."""
+        leader = self._leader
+        return self._scheduler.now < self._held_up_at + _APPENDED_WITHIN_MS * 1000 or (
+            leader is not None
+            and leader.node is not None
+            and _waits_for_slow_commit(leader, leader.node)
+        )
+
+    def after_event(self) -> None:
+        """Checks what has become of the date.
+
+        Raises:
+            InvariantError: it is wrong.
+        """
+        for server in self._servers:
+            node = server.node
+            if node is None:
+                continue
+            if node.state.last_applied > self._last_applied and node.state.level > 1:
+                self._applied(node)
+                if server is self._leader and _is_slow_no_op(server, node, self._last_applied):
+                    self._held_up_at = self._scheduler.now
+            if node.raft.is_leader and node.raft.current_term > self._term:
+                self._elected(server, node)
+        leader = self._leader
+        if leader is None or leader.node is None or not leader.node.raft.is_leader:
+            return
+        if leader.node.raft.is_transferring:
+            self._held_up_at = self._scheduler.now
+        if self.liars:
+            self._note_witnesses(leader)
+        if not self._is_checked and _is_in_charge(leader.node):
+            self._is_checked = True
+            self._check_leader(leader, leader.node)
+
+    def _note_witnesses(self, leader: SimulatedServer) -> None:
+        """Notes which servers have just heard the leader, and so know the time."""
+        self._heard_at = self._scheduler.now
+        self._witnesses = [
+            server.node
+            for server in self._servers
+            if server.node is not None
+            and server.node.raft.leader == leader.id
+            and server.node.raft.current_term == self._term
+            and not server.is_paused
+        ]
+
+    def _applied(self, node: Node) -> None:
+        self._last_applied, self._applied_ms = node.state.last_applied, _applied_date(node)
+        ahead_ms = self._applied_ms - self._true_ms
+        if ahead_ms > self.spread_ms + _INACCURACY_MS:
+            raise InvariantError(f"the date of entry {self._last_applied} is {ahead_ms} ms ahead")
+
+    def _elected(self, server: SimulatedServer, node: Node) -> None:
+        """Notes whether the new leader has to know the time."""
+        running = {id(each.node) for each in self._servers}
+        witnesses = {each.raft.me for each in self._witnesses if id(each) in running}
+        voters = node.raft.configuration.voter_ids
+        are_majority = len(witnesses.intersection(voters)) > len(voters) // 2
+        is_fresh = self._scheduler.now - self._heard_at < _KEEPS_TIME_US
+        self._time_was_kept = self._time_was_kept and are_majority and is_fresh
+        self._time_was_lost = not witnesses
+        self._leader, self._term, self._is_checked = server, node.raft.current_term, False
+
+    def _check_leader(self, server: SimulatedServer, node: Node) -> None:
+        behind_ms = self._true_ms - _date_by(server, node)
+        allowed_ms = self.spread_ms + _INACCURACY_MS
+        if self.liars:
+            allowed_ms += self._behind_ms
+        if behind_ms > allowed_ms and (self._time_was_kept or not self.liars):
+            raise InvariantError(
+                f"the date of node {server.id}, which leads term {self._term}, is {behind_ms} ms "
+                "behind"
+            )
+        self._behind_ms, self._time_was_kept = max(0, behind_ms), True
+
+    def check_end(self) -> None:
+        """Checks the date when all servers have been in touch for a while.
+
+        Raises:
+            InvariantError: there was an outage, most clocks agree, and yet the date is wrong.
+        """
+        behind_ms = self._true_ms - self._present_ms
+        are_right = self.liars <= (len(self._servers) - 1) // 2
+        if self._time_was_lost and are_right and behind_ms > self.spread_ms + _INACCURACY_MS:
+            raise InvariantError(f"the date is {behind_ms} ms behind, though most clocks agree")
+
+    # ------------------------------------------------------------------ keys
+
+    def check_key(
+        self,
+        key: bytes,
+        lives_ms: int,
+        *,
+        written: tuple[Moment, Moment],
+        is_there: bool,
+        begun: Moment,
+    ) -> None:
+        """Checks the answer to a read that ends now.
+
+        Args:
+            key: names the key in the error.
+            lives_ms: its time to live.
+            written: the moments when the write of the key began and ended.
+            is_there: the answer.
+            begun: the moment when the read began.
+
+        Raises:
+            HistoryError: the key was gone too early, or there too late.
+        """
+        earliest_ms, latest_ms = (moment.applied_ms + lives_ms for moment in written)
+        if not is_there:
+            if self._applied_ms < earliest_ms:
+                early_ms = earliest_ms - self._applied_ms
+                raise HistoryError(f"{key!r} was gone {early_ms} ms before its time")
+            return
+        late_ms = begun.applied_ms - latest_ms
+        if late_ms < 0 and begun.present_ms > latest_ms + _APPENDED_WITHIN_MS:
+            nodes = [server.node for server in self._servers if server.node is not None]
+            # An entry that has the deadline may be on its way to a majority for longer.
+            if max(map(_last_date, nodes)) < earliest_ms:
+                late_ms = begun.present_ms - latest_ms
+        if late_ms >= 0:
+            raise HistoryError(f"{key!r} was there {late_ms} ms after its time")
+
+
+def _is_in_charge(node: Node) -> bool:
+    """Whether a leader has executed everything up to its first entry."""
+    state, raft = node.state, node.raft
+    return (
+        state.level > 1 and raft.has_committed_in_term and state.last_applied == raft.commit_index
+    )
+
+
+def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
+    """Whether a leader appended this entry for expiring keys more than `_SLOW_COMMIT_MS` ago."""
+    raft = node.raft
+    if not raft.is_leader or index <= raft.log_start.index:
+        return False
+    entry = raft.entry_at(index)
+    age_ms = raft.time_ms(server.clock.now) - entry.time_ms
+    return entry.kind is EntryKind.NO_OP and age_ms > _SLOW_COMMIT_MS
+
+
+def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
+    last_index = node.raft.last_index
+    return node.state.last_applied < last_index and _is_slow_no_op(server, node, last_index)
+
+
+def _offset_ms(node: Node) -> int:
+    """Returns what the date is ahead of cluster time."""
+    return node.state.calendar.stored_offset_ms
+
+
+def _applied_date(node: Node) -> int:
+    return node.state.time_ms + _offset_ms(node)
+
+
+def _date_by(server: SimulatedServer, leader: Node) -> int:
+    return leader.raft.time_ms(server.clock.now) + _offset_ms(leader)
+
+
+def _last_date(node: Node) -> int:
+    """Returns the date of the last entry of a server's log, committed or not."""
+    raft = node.raft
+    if raft.last_index == raft.log_start.index:
+        return _applied_date(node)
+    return raft.entry_at(raft.last_index).time_ms + _offset_ms(node)

@@ -1,0 +1,449 @@
+"""Every kind of fault in a simulated run: what it does, to which servers, and for how long.
+
+`faults` decides when faults happen, and of which kinds.
+"""
+
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.faults.ambushes import Inject, LeaderAmbush, SnapshotAmbush
+from quorate.testing.simulator.machines.network import Link, Network, links_between
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.workloads.clients import LARGEST_VALUE_BYTES, Client
+
+Notify = Callable[[str, Sequence[NodeId], int | None], None]
+"""Is told what happens, to which servers, and until when if it lasts."""
+
+
+def ignore(_event: str, _nodes: Sequence[NodeId], _until: int | None) -> None:
+    """A `Notify` that does nothing."""
+
+
+class FaultKinds:
+    """One public method for each kind of fault; it returns whether it had any effect.
+
+    The names of these methods are the names of the kinds, as `quorate swarm --without` takes them.
+
+    Args:
+        scheduler: virtual time.
+        network: its links are cut and slowed down.
+        servers: the servers that run; more may be added to the list.
+        clients: lose their connections.
+        can_spare: whether the cluster can do without the data of a server.
+        election_timeout_us: of the servers.
+        longest_outage_us: the longest usual duration of a fault.
+        outage_us: the duration of `end_all_leadership`.
+        seed: determines targets and durations, for each kind from a generator of its own. So more
+            or fewer faults of one kind change nothing of the others.
+        notify: is told of each fault.
+
+    Attributes:
+        ambushes: those that still wait for their moment; to be checked after each event.
+        dark_until: no server may start before this virtual time, for want of power.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        network: Network,
+        servers: Sequence[SimulatedServer],
+        clients: Sequence[Client],
+        *,
+        can_spare: Callable[[SimulatedServer], bool],
+        election_timeout_us: int,
+        longest_outage_us: int,
+        outage_us: int,
+        seed: int,
+        notify: Notify,
+    ) -> None:
+        self.ambushes: list[LeaderAmbush | SnapshotAmbush] = []
+        self.dark_until = 0
+        self._scheduler = scheduler
+        self._network = network
+        self._servers = servers
+        self._clients = clients
+        self._can_spare = can_spare
+        self._election_timeout_us = election_timeout_us
+        self._longest_outage_us = longest_outage_us
+        self._outage_us = outage_us
+        self._seed = seed
+        self._rngs: dict[str, random.Random] = {}
+        self._rng = random.Random(seed)
+        self._notify = notify
+        self._is_over = False
+
+    def inject(self, kind: "Kind") -> bool:
+        """Injects a fault of a kind; returns whether it had any effect."""
+        name = name_of(kind)
+        if name not in self._rngs:
+            self._rngs[name] = random.Random(f"{name} of {self._seed}")
+        self._rng = self._rngs[name]
+        return kind(self)
+
+    def end(self) -> None:
+        """Stops the faults that go on by themselves: ambushes, links that flap."""
+        self._is_over = True
+        self.ambushes.clear()
+
+    def _draw_outage(self) -> int:
+        return 1 + self._rng.randrange(self._longest_outage_us)
+
+    def _draw_server(self) -> SimulatedServer:
+        # Leaders are hit more often, because more follows from it.
+        leaders = self._leaders()
+        return self._rng.choice(leaders if leaders and self._rng.random() < 0.4 else self._servers)
+
+    def _leaders(self) -> list[SimulatedServer]:
+        return [s for s in self._servers if s.node is not None and s.node.raft.is_leader]
+
+    def _report(self, fault: str, *servers: SimulatedServer, lasts_us: int | None = None) -> None:
+        until = None if lasts_us is None else self._scheduler.now + lasts_us
+        self._notify(fault, [server.id for server in servers], until)
+
+    # ------------------------------------------------------------------ processes and machines
+
+    def kill(self) -> bool:
+        """Ends a process, while the power stays."""
+        return self._kill(self._draw_server(), power=False)
+
+    def _kill(self, server: SimulatedServer, *, power: bool) -> bool:
+        if not server.is_up:
+            return False
+        self._report("without power" if power else "killed", server)
+        server.kill(power=power)
+        return True
+
+    def kill_everywhere(self) -> bool:
+        killed = [self._kill(server, power=False) for server in self._servers]
+        return any(killed)
+
+    def lose_power(self) -> bool:
+        return self._kill(self._draw_server(), power=True)
+
+    def lose_power_everywhere(self) -> bool:
+        killed = [self._kill(server, power=True) for server in self._servers]
+        return any(killed)
+
+    def end_all_leadership(self) -> bool:
+        """Lets no server lead for a while: all are without power, or cut off from each other."""
+        if self._rng.random() < 0.5:
+            self.dark_until = self._scheduler.now + self._outage_us
+            return self.lose_power_everywhere()
+        links = [(one.id, to.id) for one in self._servers for to in self._servers if one is not to]
+        self._report("all cut off", *self._servers, lasts_us=self._outage_us)
+        self._network.cut(links)
+        self._scheduler.after(self._outage_us, partial(self._network.restore, links))
+        return True
+
+    def lose_power_within_a_step(self) -> bool:
+        """Takes the power at one of the next operations of a disk."""
+        server = self._draw_server()
+        self._report("power goes soon", server)
+        server.disk.files.stop_after(self._rng.randrange(6))
+        return server.is_up
+
+    def lose_power_between_write_and_sync(self) -> bool:
+        """Takes the power when a write is not synced yet, so that it may be torn."""
+        server = self._draw_server()
+        self._report("power goes at a sync", server)
+        server.disk.files.stop_at_sync(sectors=self._rng.randrange(4))
+        return server.is_up
+
+    def pause(self) -> bool:
+        """Stops a process for a while; its clock goes on."""
+        duration = self._draw_outage()
+        server = self._draw_server()
+        self._report("paused", server, lasts_us=duration)
+        server.pause(duration)
+        return server.is_up
+
+    def suspend(self) -> bool:
+        """Stops a machine for so long that another leader can be elected, and cuts it off.
+
+        After that it runs for a while before it hears of the other servers again.
+        """
+        server = self._draw_server()
+        duration = 2 * self._election_timeout_us + self._draw_outage()
+        self._report("suspended", server, lasts_us=duration)
+        server.suspend(duration)
+        self._isolate([server], at_least_us=duration)
+        return server.is_up
+
+    def jump_clock(self) -> bool:
+        server = self._draw_server()
+        self._report("clock jumps", server)
+        server.jump_ahead(self._draw_outage())
+        return server.is_up
+
+    # ------------------------------------------------------------------ the network
+
+    def split(self) -> bool:
+        """Cuts some servers off from the others."""
+        return self._isolate([server for server in self._servers if self._rng.random() < 0.5])
+
+    def isolate_leader(self) -> bool:
+        return self._isolate(self._leaders())
+
+    def cut_one_way(self) -> bool:
+        """Cuts the link from one server to another; the way back stays."""
+        sender, to = self._draw_server(), self._rng.choice(self._servers)
+        if sender is to:
+            return False
+        self._report("unheard", sender, to, lasts_us=self._cut([(sender.id, to.id)]))
+        return True
+
+    def flap(self) -> bool:
+        """Cuts the links between two servers and restores them, several times."""
+        one, other = self._draw_server(), self._rng.choice(self._servers)
+        if one is other:
+            return False
+        period = 1 + self._rng.randrange(self._election_timeout_us)
+        times = 2 + self._rng.randrange(10)
+        self._report("link flaps", one, other, lasts_us=2 * period * times)
+        self._flap(links_between({one.id}, {other.id}), period, times)
+        return True
+
+    def _flap(self, links: list[Link], period: int, times: int) -> None:
+        if self._is_over:
+            return
+        self._network.cut(links)
+        self._scheduler.after(period, partial(self._network.restore, links))
+        if times > 1:
+            self._scheduler.after(2 * period, partial(self._flap, links, period, times - 1))
+
+    def slow_link(self) -> bool:
+        """Delays everything that one server sends to another."""
+        sender, to = self._draw_server(), self._rng.choice(self._servers)
+        if sender is to:
+            return False
+        duration = self._draw_outage()
+        links = [(sender.id, to.id)]
+        self._report("slow link", sender, to, lasts_us=duration)
+        self._network.slow_down(links, 1 + self._rng.randrange(self._election_timeout_us))
+        self._scheduler.after(duration, partial(self._network.speed_up, links))
+        return True
+
+    def narrow_lines(self) -> bool:
+        """Limits the speed at which a server, or each server, can send.
+
+        At the lowest speed, the largest value takes longer than an election timeout.
+        """
+        servers = self._servers if self._rng.random() < 0.5 else [self._draw_server()]
+        links = [(one.id, to.id) for one in servers for to in self._servers if one is not to]
+        duration = 4 * self._election_timeout_us + self._draw_outage()
+        largest_us = self._rng.choice((4, 1, 0.2)) * self._election_timeout_us
+        self._report("slow lines", *servers, lasts_us=duration)
+        self._network.limit_speed(links, round(LARGEST_VALUE_BYTES * 1_000_000 / largest_us))
+        self._scheduler.after(duration, partial(self._network.end_limit, links))
+        return bool(links)
+
+    def overtake_former_life(self) -> bool:
+        """Restarts a server, so that messages of its former process arrive after newer ones."""
+        server = self._draw_server()
+        if not server.is_up:
+            return False
+        links = [(server.id, other.id) for other in self._servers if other is not server]
+        delay = 4 * self._election_timeout_us
+        self._report("messages of a former process", server, lasts_us=delay)
+        self._network.slow_down(links, delay)
+        server.kill(power=False)
+        server.start()
+        self._scheduler.after(self._election_timeout_us, partial(self._restart_fast, server, links))
+        return True
+
+    def _restart_fast(self, server: SimulatedServer, links: list[Link]) -> None:
+        self._network.speed_up(links)
+        if server.is_up and not self._is_over:
+            server.kill(power=False)
+            server.start()
+
+    def break_link(self) -> bool:
+        """Ends the connections between two servers, and lets them make none for a while."""
+        one, other = self._draw_server(), self._rng.choice(self._servers)
+        if one is other:
+            return False
+        duration = self._draw_outage()
+        links = links_between({one.id}, {other.id})
+        self._report("link broken", one, other, lasts_us=duration)
+        self._network.cut(links)
+        one.break_link(other.id)
+        other.break_link(one.id)
+        self._scheduler.after(duration, partial(self._restore_link, one, other, links))
+        return True
+
+    def _restore_link(
+        self, one: SimulatedServer, other: SimulatedServer, links: list[Link]
+    ) -> None:
+        self._network.restore(links)
+        one.restore_link(other.id)
+        other.restore_link(one.id)
+
+    def freeze_leader(self) -> bool:
+        """Cuts a leader off, and pauses it as it is reachable again: messages queue up for it."""
+        leaders = self._leaders()
+        for server in leaders:
+            alone = 1 + self._rng.randrange(self._election_timeout_us)
+            frozen = 4 * self._election_timeout_us + self._draw_outage()
+            links = links_between({server.id}, {other.id for other in self._servers} - {server.id})
+            self._report("cut off and frozen", server, lasts_us=alone + frozen)
+            self._network.cut(links)
+            self._scheduler.after(alone, partial(self._freeze, server, frozen))
+            self._scheduler.after(alone, partial(self._network.restore, links))
+        return bool(leaders)
+
+    def _freeze(self, server: SimulatedServer, duration_us: int) -> None:
+        if not self._is_over:
+            server.pause(duration_us)
+
+    def _isolate(self, side: Sequence[SimulatedServer], at_least_us: int = 0) -> bool:
+        ids = {server.id for server in side}
+        others = {server.id for server in self._servers} - ids
+        duration = self._cut(links_between(ids, others), at_least_us)
+        if not ids or not others:
+            return False
+        self._report("cut off", *side, lasts_us=duration)
+        return True
+
+    def _cut(self, links: list[Link], at_least_us: int = 0) -> int:
+        duration = at_least_us + self._draw_outage()
+        self._network.cut(links)
+        self._scheduler.after(duration, partial(self._network.restore, links))
+        return duration
+
+    def disconnect_clients(self) -> bool:
+        """Breaks the connections of half of the clients."""
+        self._report("clients disconnected")
+        for client in self._clients:
+            if self._rng.random() < 0.5:
+                client.break_connection()
+        return True
+
+    # ------------------------------------------------------------------ disks
+
+    def stall_disk(self) -> bool:
+        """Lets no sync end for a while."""
+        duration = self._draw_outage()
+        server = self._draw_server()
+        self._report("disk stalls", server, lasts_us=duration)
+        server.disk.stall(duration)
+        return server.is_up
+
+    def fail_sync(self) -> bool:
+        return self._fail_sync(self._draw_server(), is_full=False)
+
+    def _fail_sync(self, server: SimulatedServer, *, is_full: bool) -> bool:
+        self._report("disk full at a sync" if is_full else "sync fails", server)
+        server.disk.files.fail_next_sync(is_full=is_full)
+        return server.is_up
+
+    def fill_disk_at_sync(self) -> bool:
+        """Lets a sync report that the disk is full, as network file systems do."""
+        return self._fail_sync(self._draw_server(), is_full=True)
+
+    def fill_disk(self) -> bool:
+        return self._fill(self._draw_server())
+
+    def _fill(self, server: SimulatedServer) -> bool:
+        duration = self._draw_outage()
+        self._report("disk full", server, lasts_us=duration)
+        server.disk.files.limit_capacity(0)
+        self._scheduler.after(duration, lambda: server.disk.files.limit_capacity(None))
+        return server.is_up
+
+    def damage_snapshot(self) -> bool:
+        """Changes a byte of a snapshot, if the other servers have everything that it covers."""
+        return self._damage_snapshot(self._draw_server(), restarts=self._rng.random() < 0.5)
+
+    def _damage_snapshot(self, server: SimulatedServer, *, restarts: bool) -> bool:
+        if not self._can_spare(server) or not server.damage_snapshot(restarts=restarts):
+            return False
+        self._report("snapshot damaged", server)
+        return True
+
+    def damage_log(self) -> bool:
+        """Changes a byte of a log; the server loses its disk and has to be added again."""
+        server = self._draw_server()
+        if not self._can_spare(server) or not server.damage_log():
+            return False
+        self._report("log damaged", server)
+        server.happened["disks lost"] += 1
+        return True
+
+    def lose_disk(self) -> bool:
+        """Lets a server start again with an empty disk, under its old id."""
+        server = self._draw_server()
+        if not self._can_spare(server):
+            return False
+        self._report("disk lost", server)
+        server.happened["disks lost"] += 1
+        server.lose_disk()
+        return True
+
+    # ------------------------------------------------------------------ ambushes
+
+    def ambush_leaders(self) -> bool:
+        """Hits the next few leaders when they start to lead, or first commit."""
+        self._report("leaders ambushed")
+        hits = 1 + self._rng.randrange(6)
+        self.ambushes.append(
+            LeaderAmbush(
+                self._servers,
+                hits=hits,
+                inject=partial(self._inject_with, self._rng, self._hit_leader),
+                rng=self._rng,
+            )
+        )
+        return True
+
+    def _inject_with(self, rng: random.Random, inject: Inject, server: SimulatedServer) -> None:
+        """Injects an ambush's fault, drawn from the generator of the ambush's kind."""
+        self._rng = rng
+        inject(server)
+
+    def _hit_leader(self, server: SimulatedServer) -> None:
+        match self._rng.choice(("dies", "loses power", "is alone", "is alone")):
+            case "dies":
+                self._kill(server, power=False)
+            case "loses power":
+                self._kill(server, power=True)
+            case _:
+                self._isolate([server])
+
+    def ambush_snapshots(self) -> bool:
+        """Hits the next few servers that work on a snapshot."""
+        self._report("snapshots ambushed")
+        self.ambushes.append(
+            SnapshotAmbush(
+                self._scheduler,
+                self._servers,
+                hits=1 + self._rng.randrange(6),
+                inject=partial(self._inject_with, self._rng, self._hit_snapshot),
+                rng=self._rng,
+            )
+        )
+        return True
+
+    def _hit_snapshot(self, server: SimulatedServer) -> None:
+        match self._rng.choice(("power", "power", "kill", "sync", "full", "damage")):
+            case "power":
+                self._report("power goes soon", server)
+                server.disk.files.stop_after(self._rng.randrange(10))
+            case "kill":
+                self._kill(server, power=False)
+            case "sync":
+                self._fail_sync(server, is_full=False)
+            case "damage":
+                self._damage_snapshot(server, restarts=False)
+            case _:
+                self._fill(server)
+
+
+Kind = Callable[[FaultKinds], bool]
+
+
+def name_of(kind: Kind) -> str:
+    """Returns the name of a kind of fault."""
+    return kind.__name__.replace("_", " ")

@@ -1,0 +1,241 @@
+"""When faults happen in a simulated run, and of which kinds.
+
+Each run has its own selection of kinds, and its own frequency and duration of faults. If everything
+happened all the time, little would get done; and many bugs need one kind of fault again and again
+("swarm testing", Groce et al. 2012).
+
+Times and kinds are drawn from other generators than targets and durations. So a run that is
+replayed without one kind of fault has all others unchanged.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.faults.kinds import FaultKinds, Kind, Notify, name_of
+from quorate.testing.simulator.machines.network import Network, links_between
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.settings import PERFECT
+from quorate.testing.simulator.workloads.clients import Client
+
+_STALL_US = 3_000_000
+"""How long the disks of slow servers stall in `disable`."""
+_DELAY_US = 20_000
+"""The delay of messages to and from slow servers in `disable`. One of them may stay the leader:
+with a longer delay, and one entry in each message, it would commit next to nothing."""
+_OPERATIONS_OF_A_START = 16
+"""About as many operations of a start change the disk."""
+
+_USUAL = (
+    FaultKinds.kill,
+    FaultKinds.kill_everywhere,
+    FaultKinds.lose_power,
+    FaultKinds.lose_power_within_a_step,
+    FaultKinds.lose_power_between_write_and_sync,
+    FaultKinds.lose_power_everywhere,
+    FaultKinds.pause,
+    FaultKinds.suspend,
+    FaultKinds.split,
+    FaultKinds.isolate_leader,
+    FaultKinds.freeze_leader,
+    FaultKinds.ambush_leaders,
+    FaultKinds.cut_one_way,
+    FaultKinds.flap,
+    FaultKinds.slow_link,
+    FaultKinds.break_link,
+    FaultKinds.jump_clock,
+    FaultKinds.stall_disk,
+    FaultKinds.disconnect_clients,
+    FaultKinds.fail_sync,
+    FaultKinds.fill_disk,
+    FaultKinds.fill_disk_at_sync,
+)
+_OF_CLOCKS = (FaultKinds.jump_clock, FaultKinds.suspend)
+_OF_SNAPSHOTS = (FaultKinds.ambush_snapshots, FaultKinds.damage_snapshot)
+_OF_LOST_DISKS = (FaultKinds.lose_disk, FaultKinds.damage_log)
+
+_RARE = FaultKinds.overtake_former_life
+"""Happens once in a few runs; only without handshakes, which drop messages of former processes."""
+_RARE_SHARE = 0.03
+
+_OF_LINES = FaultKinds.narrow_lines
+"""Happens up to `_LINES_TIMES` times in some runs."""
+_LINES_SHARE = 0.4
+_LINES_TIMES = 12
+
+_OUTAGE = FaultKinds.end_all_leadership
+"""Happens once in some runs with an upgrade."""
+_OUTAGE_BEGINS = (0.4, 0.8)
+"""After which share of the other time: when keys expire, and early enough to see what follows."""
+
+KINDS = tuple(
+    name_of(kind) for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, _OUTAGE)
+)
+"""The names of all kinds of faults."""
+
+
+class Faults:
+    """Injects faults until a given time, and then repairs everything.
+
+    Args:
+        scheduler: virtual time.
+        network: its links are cut and slowed down.
+        servers: the servers that run; more may be added to the list.
+        clients: lose their connections.
+        can_spare: whether the cluster can do without the data of a server.
+        loses_disks: whether disks are lost and logs damaged.
+        election_timeout_us: of the servers; faults last about as long as elections.
+        options: determine how often faults happen, and which kinds are left out.
+        rng: decides everything else.
+        notify: is told of each fault.
+
+    Attributes:
+        counts: how often each kind has happened.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        network: Network,
+        servers: Sequence[SimulatedServer],
+        clients: Sequence[Client],
+        *,
+        can_spare: Callable[[SimulatedServer], bool],
+        loses_disks: bool,
+        election_timeout_us: int,
+        options: RunOptions,
+        rng: random.Random,
+        notify: Notify,
+    ) -> None:
+        self.counts: Counter[str] = Counter()
+        self._scheduler = scheduler
+        self._network = network
+        self._servers = servers
+        self._options = options
+        self._rng = rng
+        self._until = 0
+        self._restarting: set[NodeId] = set()
+        self._disabled: set[NodeId] = set()
+        share = rng.choice((0.2, 0.5, 1.0))
+        self._selected: list[Kind] = [kind for kind in _USUAL if rng.random() < share] or [*_USUAL]
+        if options.upgrade:  # keys are to expire in time
+            others = [kind for kind in self._selected if kind not in _OF_CLOCKS]
+            self._selected = others or [FaultKinds.kill]
+        if rng.random() < 0.5:
+            self._selected += _OF_SNAPSHOTS
+        if loses_disks:
+            self._selected += _OF_LOST_DISKS
+        longest_pause_us = election_timeout_us * rng.choice((3, 6, 12))
+        self._longest_pause_us = longest_pause_us * options.tempo // options.timeout_factor
+        self._longest_outage_us = longest_pause_us * rng.choice((1, 2, 3)) // 2
+        self._stops_in_starts = rng.choice((0.0, 0.2))
+        self._restart_rng = random.Random(rng.getrandbits(64))
+        self._kinds = FaultKinds(
+            scheduler,
+            network,
+            servers,
+            clients,
+            can_spare=can_spare,
+            election_timeout_us=election_timeout_us,
+            longest_outage_us=self._longest_outage_us,
+            outage_us=options.outage_us,
+            seed=rng.getrandbits(64),
+            notify=notify,
+        )
+
+    def start(self, *, until: int) -> None:
+        """Schedules the first faults; none begins after `until`."""
+        self._until = until
+        self._schedule_next()
+        rng = random.Random(f"what comes seldom in {self._options.seed}")
+        if rng.random() < _RARE_SHARE and not self._options.churn:
+            self._scheduler.at(rng.randrange(until), partial(self._inject, _RARE))
+        rng = random.Random(f"lines of {self._options.seed}")
+        if rng.random() < _LINES_SHARE:
+            for _ in range(rng.randint(1, _LINES_TIMES)):
+                self._scheduler.at(rng.randrange(until), partial(self._inject, _OF_LINES))
+        if self._options.outage_us:
+            rng = random.Random(f"outage of {self._options.seed}")
+            begins = rng.uniform(*_OUTAGE_BEGINS) * (until - self._options.outage_us)
+            self._scheduler.at(round(begins), partial(self._inject, _OUTAGE))
+
+    def after_event(self) -> None:
+        """Lets ambushes strike, and schedules the restart of servers that have ended."""
+        if self._scheduler.now >= self._until:
+            return
+        ambushes = self._kinds.ambushes
+        if ambushes:
+            for ambush in ambushes:
+                ambush.check()
+            self._kinds.ambushes = [ambush for ambush in ambushes if not ambush.is_over]
+        for server in self._servers:
+            if server.node is None and server.id not in self._restarting:
+                self._restarting.add(server.id)
+                outage = 1 + self._restart_rng.randrange(self._longest_outage_us)
+                self._scheduler.after(outage, partial(self._restart, server))
+
+    def heal(self) -> None:
+        """Repairs everything: network, disks, clocks and servers."""
+        self._kinds.end()
+        self._network.heal()
+        self._network.faults = PERFECT
+        self._stops_in_starts = 0.0
+        self._disabled.clear()
+        for server in self._servers:
+            server.disk.files.limit_capacity(None)
+            server.correct_clock()
+        self.restart_all()
+
+    def disable(self, servers: Sequence[SimulatedServer], *, how: str) -> None:
+        """Makes some servers useless until `heal` is called.
+
+        Args:
+            servers: which ones.
+            how: `dead`, `cut off`, or `slow`: their disks stall and their links are slow.
+        """
+        ids = {server.id for server in servers}
+        links = links_between(ids, {server.id for server in self._servers} - ids)
+        match how:
+            case "dead":
+                self._disabled |= ids
+                for server in servers:
+                    server.kill(power=False)
+            case "cut off":
+                self._network.cut(links)
+            case _:
+                self._network.slow_down(links, _DELAY_US)
+                for server in servers:
+                    server.disk.stall(_STALL_US)
+
+    def restart_all(self) -> None:
+        """Starts every server that is down and not disabled, as a supervisor would."""
+        for server in self._servers:
+            if not server.is_up and server.id not in self._disabled:
+                server.start()
+
+    def _schedule_next(self) -> None:
+        self._scheduler.after(self._rng.randrange(self._longest_pause_us), self._inject_next)
+
+    def _inject_next(self) -> None:
+        if self._scheduler.now < self._until:
+            self._inject(self._rng.choice(self._selected))
+            self._schedule_next()
+
+    def _inject(self, kind: Kind) -> None:
+        if name_of(kind) not in self._options.without:
+            self.counts[name_of(kind)] += self._kinds.inject(kind)
+
+    def _restart(self, server: SimulatedServer) -> None:
+        if self._scheduler.now < self._kinds.dark_until:
+            self._scheduler.at(self._kinds.dark_until, partial(self._restart, server))
+            return
+        self._restarting.remove(server.id)
+        if server.is_up or server.id in self._disabled:
+            return
+        if self._restart_rng.random() < self._stops_in_starts:
+            server.disk.files.stop_after(self._restart_rng.randrange(_OPERATIONS_OF_A_START))
+        server.start()

@@ -1,0 +1,169 @@
+"""Levels in a simulated run: servers learn a later one in the middle of it, and clocks go wrong.
+
+Most clusters begin with level 1. Their servers are upgraded one after the other, and the operator
+raises the level as soon as all know it. Other clusters begin with the later level, and some servers
+do not know it yet. When the cluster has its level, the wall clocks of some machines begin to lie.
+In some other runs all clocks are set back together, and the operator corrects the cluster's date.
+"""
+
+import random
+from collections.abc import Sequence
+from functools import partial
+
+from quorate.node.cluster.wall_clocks import AGREEMENT_MS
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.dates import Dates
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.workloads.clients import Dial
+from quorate.wire.announcement import PREVIEW_LEVELS, UNANNOUNCED_LEVELS
+from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+
+_BEGINS_WITH_LATEST = 0.5
+_PAUSE_US = 200_000
+_SPREADS_MS = (0, 0, 900)
+"""How far the clocks of a cluster are wrong that do not lie. They agree within twice as much."""
+_LIE_MS = 10_000
+"""Clocks that lie are wrong by a multiple of this, each by another one."""
+_SET_BACK_MS = (0, 3_600_000, 365 * 86_400_000)
+
+
+class Upgrade:
+    """Upgrades the servers of a cluster, raises its level, and lets clocks lie.
+
+    Args:
+        servers: all that may ever run.
+        running: those that run; more may be added to the list.
+        dial: connects to a server.
+        scheduler: virtual time.
+        dates: is told how wrong the clocks are.
+        rng: draws everything.
+        until: when all servers are upgraded, in virtual microseconds.
+        may_lie: whether clocks may lie. It takes members that never change: a single one would
+            believe its own clock.
+    """
+
+    def __init__(
+        self,
+        servers: Sequence[SimulatedServer],
+        running: Sequence[SimulatedServer],
+        *,
+        dial: Dial,
+        scheduler: Scheduler,
+        dates: Dates,
+        rng: random.Random,
+        until: int,
+        may_lie: bool,
+    ) -> None:
+        self._running = running
+        self._dial = dial
+        self._scheduler = scheduler
+        self._dates = dates
+        self._rng = rng
+        self._stream: Stream | None = None
+        self._parser = ReplyParser(ReplyLimits())
+        minority = (len(running) - 1) // 2
+        begins_with_latest = rng.random() < _BEGINS_WITH_LATEST
+        behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
+        dates.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
+        for server in servers:
+            server.date_error_ms = rng.randint(-spread_ms, spread_ms)
+            server.levels = UNANNOUNCED_LEVELS if server in behind else PREVIEW_LEVELS
+            if server in behind:
+                scheduler.at(rng.randrange(1, until), partial(self._upgrade, server))
+        liars = rng.choice((0, minority, minority + 1)) if may_lie and len(running) > 1 else 0
+        self._liars = rng.sample(running, liars)
+        self._is_finished = False
+        self._set_back_ms = 0
+        if may_lie and not liars and not spread_ms:
+            self._set_back_ms = rng.choice(_SET_BACK_MS)
+        self._order: tuple[str | int, ...] = ("QUORATE.LEVEL", "RAISE")
+        scheduler.after(_PAUSE_US, self._go_on)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the level is raised, and the date corrected if the clocks were set back."""
+        return self._is_raised and (not self._set_back_ms or self._correction_ms() == 0)
+
+    def _correction_ms(self) -> int | None:
+        """Returns by how much the date has to change; None without a leader that knows it."""
+        for server in self._running:
+            dates = None if server.node is None else server.node.level.dates
+            if dates is not None and (date_ms := dates.date_as_leader(server.clock.now)):
+                by_ms = server.date_ms - date_ms
+                return by_ms if abs(by_ms) > AGREEMENT_MS else 0
+        return None
+
+    @property
+    def _is_raised(self) -> bool:
+        nodes = [server.node for server in self._running if server.node is not None]
+        return any(node.state.level == PREVIEW_LEVELS.highest for node in nodes)
+
+    def finish(self) -> None:
+        """Upgrades the servers that are still behind."""
+        self._is_finished = True
+        for server in self._running:
+            self._upgrade(server)
+
+    def _upgrade(self, server: SimulatedServer) -> None:
+        server.levels = PREVIEW_LEVELS
+        if server.node is not None and server.node.level.levels != PREVIEW_LEVELS:
+            server.kill(power=False)
+            server.start()
+
+    def _go_on(self) -> None:
+        """Asks one server after the other to raise the level, until that is done."""
+        if not self._is_raised:
+            self._send_order()
+            self._scheduler.after(_PAUSE_US, self._go_on)
+        elif self._set_back_ms:
+            self._set_clocks_back()
+            self._correct_date()
+        else:
+            self._let_clocks_lie()
+
+    def _set_clocks_back(self) -> None:
+        """Sets all clocks back, and lets the nodes read them as `server.clock_exchange` does."""
+        for server in self._running:
+            server.date_error_ms = -self._set_back_ms
+        for server in self._running:
+            if server.node is not None:
+                for other in self._running:
+                    server.node.level.dates.read(other.id, other.date_ms, server.clock.now)
+                server.node.level.dates.compare(server.clock.now)
+        self._dates.liars = len(self._running)  # until the correction, outages are not made up for
+
+    def _correct_date(self) -> None:
+        """Repeats the order all through the run, so that it also comes late and twice."""
+        if by_ms := self._correction_ms():
+            self._order = ("QUORATE.DATE", "CORRECT", by_ms)
+        if by_ms or self._stream is not None or not self._is_finished:
+            self._send_order()
+        self._scheduler.after(_PAUSE_US, self._correct_date)
+
+    def _send_order(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+        else:
+            self._parser = ReplyParser(ReplyLimits())
+            self._stream = self._dial(f"server:{self._rng.choice(self._running).id}", self)
+
+    def _let_clocks_lie(self) -> None:
+        errors = self._rng.sample([*range(-1_000, 0), *range(1, 1_000)], len(self._liars))
+        for server, error in zip(self._liars, errors, strict=True):
+            server.date_error_ms = error * _LIE_MS
+        self._dates.liars = len(self._liars)
+
+    # ------------------------------------------------------------------ called by its stream
+
+    def connected(self) -> None:
+        assert self._stream is not None
+        self._stream.send_to_server(encode_command(*self._order))
+
+    def data_received(self, data: bytes) -> None:
+        for reply in self._parser.receive(data):
+            assert isinstance(reply, bytes | ErrorReply)
+
+    def connection_lost(self) -> None:
+        self._stream = None

@@ -1,0 +1,1 @@
+"""The simulated world below a node: time, network, disks and processes."""

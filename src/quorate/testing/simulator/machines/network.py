@@ -1,0 +1,234 @@
+"""The network between simulated servers, and between them and their clients.
+
+The fault model:
+
+1. A message between servers may be lost or delivered twice. Each copy has a latency of its own, so
+   messages overtake each other; a few take very long. A link can be slow: then each message on it
+   takes longer.
+2. A link from one server to another can be cut, in that direction only. Messages under way are
+   lost, unless the link is restored before they arrive.
+3. The speed of a link can be limited, in bytes per second (`slow_line`).
+4. A client's connection is a stream: bytes arrive in order, sometimes in two pieces, until the
+   connection ends. Then each end notices after a while, and data under way is lost.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Protocol
+
+from quorate.codec.peer import decode_message, encode_message
+from quorate.raft.configuration import NodeId
+from quorate.raft.messages import PeerMessage
+from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
+from quorate.testing.simulator.machines.slow_line import LineEnd, SlowLine
+from quorate.testing.simulator.settings import NetworkFaults
+
+Link = tuple[NodeId, NodeId]
+"""From one server to another."""
+
+
+class Copy(Protocol):
+    """A copy of a message, as a `Watcher` sees it."""
+
+    def arrived(self) -> None:
+        """Called when it is delivered."""
+
+    def lost(self) -> None:
+        """Called when it is lost, at once or under way."""
+
+
+class Watcher(Protocol):
+    """Is told of each copy of each message between servers."""
+
+    def sent(
+        self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
+    ) -> Copy:
+        """Called when a copy is sent.
+
+        Args:
+            sender: the server that sends it.
+            to: the server that it is for.
+            message: what is sent; None stands for a hello.
+            is_twin: it is the second copy of the message before.
+        """
+
+
+class Network:
+    """Delivers messages between servers, and determines how clients' streams behave.
+
+    Args:
+        scheduler: virtual time.
+        rng: decides everything that is random.
+        faults: how unreliable the network is at first.
+        trace: notes everything that is sent.
+        watcher: is told of each message.
+
+    Attributes:
+        faults: how unreliable it is now.
+        sent: how many messages between servers were sent.
+    """
+
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        rng: random.Random,
+        faults: NetworkFaults,
+        trace: Trace,
+        watcher: Watcher | None = None,
+    ) -> None:
+        self.faults = faults
+        self.sent = 0
+        self._scheduler = scheduler
+        self._rng = rng
+        self._trace = trace
+        self._watcher = watcher
+        self._cuts: Counter[Link] = Counter()
+        self._delays: dict[Link, int] = {}
+        self._ends: dict[NodeId, LineEnd] = {}
+        self._speeds: dict[Link, int] = {}
+        self._slow_lines: dict[Link, SlowLine] = {}
+
+    def attach(self, node: NodeId, end: LineEnd) -> None:
+        """Sets the object that is told of the slow lines of a server."""
+        self._ends[node] = end
+
+    def send(
+        self,
+        sender: NodeId,
+        to: NodeId,
+        message: PeerMessage,
+        deliver: Callable[[NodeId, PeerMessage], None],
+    ) -> None:
+        """Sends a message; every copy that arrives is decoded anew."""
+        if (sender, to) in self._speeds:
+            self._send_slowly(sender, to, message, partial(deliver, sender))
+            return
+        data = encode_message(message)
+        self.carry(sender, to, data, lambda: deliver(sender, decode_message(data)), message)
+
+    def _send_slowly(
+        self,
+        sender: NodeId,
+        to: NodeId,
+        message: PeerMessage,
+        deliver: Callable[[PeerMessage], None],
+    ) -> None:
+        self.sent += 1
+        self._trace.note(encode_message(message))
+        line = self._slow_lines.get((sender, to))
+        if line is None:
+            line = self._slow_lines[sender, to] = SlowLine(
+                self._scheduler,
+                (sender, self._ends[sender]),
+                (to, self._ends[to]),
+                bytes_per_s=self._speeds[sender, to],
+                latency_us=self.latency(),
+                is_cut=lambda: self._cuts[sender, to] > 0,
+                is_cut_back=lambda: self._cuts[to, sender] > 0,
+            )
+        copy = None if self._watcher is None else self._watcher.sent(sender, to, message)
+
+        def arrive(received: PeerMessage) -> None:
+            if copy is not None:
+                copy.arrived()
+            deliver(received)
+
+        line.send(message, arrive)
+
+    def carry(
+        self,
+        sender: NodeId,
+        to: NodeId,
+        data: bytes,
+        deliver: Callable[[], None],
+        message: PeerMessage | None = None,
+    ) -> None:
+        """Sends encoded data from one server to another; `deliver` is called for each copy."""
+        self.sent += 1
+        self._trace.note(data)
+        faults = self.faults
+        if self._cuts[sender, to] or self._rng.random() < faults.loss:
+            if self._watcher is not None:
+                self._watcher.sent(sender, to, message).lost()
+            return
+
+        def arrive(copy: Copy | None) -> None:
+            is_cut = self._cuts[sender, to] > 0
+            if copy is not None:
+                (copy.lost if is_cut else copy.arrived)()
+            if not is_cut:
+                deliver()
+
+        copy = None
+        for is_twin in (False, True) if self._rng.random() < faults.duplication else (False,):
+            if self._watcher is not None:
+                copy = self._watcher.sent(sender, to, message, is_twin=is_twin)
+            delay = self.latency() + self._delays.get((sender, to), 0)
+            self._scheduler.after(delay, partial(arrive, copy))
+
+    def latency(self) -> int:
+        """Draws the latency of one message, or of one piece of a stream."""
+        usual = 50 + self._rng.randrange(self.faults.latency_us)
+        if self._rng.random() < self.faults.stray:
+            return usual * (2 + self._rng.randrange(49))
+        return usual
+
+    def split(self, data: bytes) -> tuple[bytes, ...]:
+        """Returns a stream's data in the pieces in which it arrives."""
+        self._trace.note(data)
+        if len(data) > 1 and self._rng.random() < self.faults.split:
+            cut = self._rng.randrange(1, len(data))
+            return data[:cut], data[cut:]
+        return (data,)
+
+    # ------------------------------------------------------------------ faults of links
+
+    def cut(self, links: Iterable[Link]) -> None:
+        """Stops all messages on some links, until `restore` was called as often."""
+        self._cuts.update(links)
+
+    def restore(self, links: Iterable[Link]) -> None:
+        """Undoes one `cut`; does nothing after `heal`."""
+        self._cuts.subtract(link for link in links if self._cuts[link])
+
+    def slow_down(self, links: Iterable[Link], delay_us: int) -> None:
+        """Adds a delay to each message on some links."""
+        self._delays.update(dict.fromkeys(links, delay_us))
+
+    def speed_up(self, links: Iterable[Link]) -> None:
+        """Undoes `slow_down`."""
+        for link in links:
+            self._delays.pop(link, None)
+
+    def limit_speed(self, links: Iterable[Link], bytes_per_s: int) -> None:
+        """Limits the speed of some links."""
+        self._speeds.update(dict.fromkeys(links, bytes_per_s))
+
+    def end_limit(self, links: Iterable[Link]) -> None:
+        """Undoes `limit_speed`."""
+        for link in links:
+            self._speeds.pop(link, None)
+            line = self._slow_lines.pop(link, None)
+            if line is not None:
+                line.end_limit()
+
+    def connection_lost(self, one: NodeId, other: NodeId) -> None:
+        """Drops what is on a slow line between two servers."""
+        for link in ((one, other), (other, one)):
+            line = self._slow_lines.pop(link, None)
+            if line is not None:
+                line.close()
+
+    def heal(self) -> None:
+        """Undoes all faults of links."""
+        self._cuts.clear()
+        self._delays.clear()
+        self.end_limit(list(self._speeds))
+
+
+def links_between(side: set[NodeId], other: set[NodeId]) -> list[Link]:
+    """Returns all links from one group of servers to another, and back."""
+    pairs = [(one, another) for one in sorted(side) for another in sorted(other)]
+    return pairs + [(another, one) for one, another in pairs]

@@ -1,0 +1,371 @@
+"""The links between simulated servers, for worlds in which the members change.
+
+`node.cluster.peer_admission` decides, as in production, which servers are accepted and where a
+server connects to. This module is only the channel. Hellos, refusals and messages go through the
+simulated network, which may lose, delay or duplicate them. A link lasts until one of its ends
+closes it, and messages that are under way then are lost. So a process receives only what was sent
+to this process.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.peer_admission import PeerAdmission
+from quorate.node.cluster.peer_decisions import (
+    AbortLink,
+    AcceptLink,
+    CloseLink,
+    DismissPeer,
+    LinkDown,
+    LinkUp,
+    RefuseLink,
+    RememberOrigin,
+    RememberPeer,
+    RetryNow,
+    StartConnecting,
+    StopConnecting,
+)
+from quorate.raft.configuration import Membership, NodeId
+from quorate.raft.messages import PeerMessage
+from quorate.raft.ready import Acknowledged
+from quorate.storage.store import Store
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.process import Process
+from quorate.wire.peer_hello import (
+    Hello,
+    Refusal,
+    decode_hello,
+    decode_refusal,
+    encode_hello,
+    encode_refusal,
+)
+
+_DISMISSAL_US = 1_000_000
+"""As `runtime.peer_links.DISMISSAL_S`."""
+_REVIEW_EVERY_US = 250_000
+"""As in `runtime.founding.attend_founding`."""
+
+
+class LinksOwner(Protocol):
+    """The server, as its links see it.
+
+    Attributes:
+        clock: its clock.
+        happened: counts what happens, by name.
+    """
+
+    clock: Clock
+    happened: Counter[str]
+
+    @property
+    def date_ms(self) -> int:
+        """What its wall clock shows."""
+
+    def received(self, sender: NodeId, message: PeerMessage) -> None:
+        """Handles a message from another server."""
+
+    def link_changed(self, peer: NodeId, *, up: bool) -> None:
+        """Handles a link that was made or was lost, in either direction."""
+
+    def peer_announced(self, hello: Hello) -> None:
+        """Handles what another server has just said of itself."""
+
+    def peer_identified(self, peer: NodeId, data_id: str) -> None:
+        """Handles the identity of a member's data directory."""
+
+    def removed(self) -> None:
+        """Handles the removal of this server from the cluster."""
+
+    def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
+        """Returns what another server has acknowledged to this one, if this one leads."""
+
+
+class _Link:
+    """One connection, opened by one process to another.
+
+    Attributes:
+        caller: the process that opened it.
+        called: the other one.
+        hello: of the caller, as it was sent.
+        is_judged: the called process has received the hello.
+        is_over: the link has ended, which its ends may not have noticed yet.
+    """
+
+    def __init__(self, caller: "PeerLinks", called: "PeerLinks", hello: Hello) -> None:
+        self.hello = hello
+        self.caller = caller
+        self.called = called
+        self.is_judged = False
+        self.is_over = False
+
+    def other_end(self, end: "PeerLinks") -> "PeerLinks":
+        return self.called if end is self.caller else self.caller
+
+    def close(self) -> None:
+        """Ends the link; each process that still runs notices that after a while."""
+        if not self.is_over:
+            self.is_over = True
+            self.caller.network.connection_lost(self.caller.me, self.called.me)
+            for end in (self.caller, self.called):
+                end.do_after(end.network.latency(), partial(end.link_lost, self))
+
+
+class PeerLinks:
+    """The links of one process.
+
+    Args:
+        hello: of its server; `to` and `member_since` are filled in.
+        membership: the members, as the server knows them.
+        owner: the server.
+        founding: of its node.
+        store: remembers the data directories of other servers.
+        network: carries hellos, refusals and messages.
+        draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
+        peer: returns the links of another server's present process, if it runs.
+        process: the process.
+        perform: runs an action that may use the disk, and lets a turn of the driver follow.
+    """
+
+    def __init__(
+        self,
+        hello: Hello,
+        membership: Membership,
+        *,
+        owner: LinksOwner,
+        founding: Founding,
+        store: Store,
+        network: Network,
+        draw_pause: Callable[[], int],
+        peer: Callable[[NodeId], "PeerLinks | None"],
+        process: Process,
+        perform: Callable[[Callable[[], None]], None],
+    ) -> None:
+        self.me = hello.sender
+        self.network = network
+        self._level = 1
+        self._admission = PeerAdmission[_Link](
+            hello, membership, data_ids=store.identity.peer_data_ids, founding=founding
+        )
+        self._founding = founding
+        self._is_log_empty = not founding.has_data
+        self._membership = membership
+        self._owner = owner
+        self._store = store
+        self._draw_pause = draw_pause
+        self._peer = peer
+        self._process = process
+        self._perform = perform
+        self._links: dict[_Link, None] = {}  # all but those whose end was noticed
+        self._attempts: dict[NodeId, _Link] = {}
+        self._timers: dict[NodeId, int] = {}  # the latest timer of each peer to connect to
+        self._timers_set = 0
+
+    def start(self, *, patience_us: int | None) -> None:
+        """Connects to the members; after `patience_us` a majority may found the cluster."""
+        now = self._owner.clock.now
+        self._admission.start(now)
+        self._review_founding(None if patience_us is None else now + patience_us)
+
+    def _review_founding(self, waits_until: int | None) -> None:
+        now = self._owner.clock.now
+        has_waited = waits_until is not None and now >= waits_until
+        self._admission.review_founding(now, has_waited=has_waited)
+        self._carry_out_decisions()
+        if not self._founding.has_data:
+            self.do_after(_REVIEW_EVERY_US, partial(self._review_founding, waits_until))
+
+    def listens_to(self, peer: NodeId) -> bool:
+        """See `PeerAdmission`."""
+        return self._admission.listens_to(peer)
+
+    def end(self) -> None:
+        """Ends all links with the process."""
+        for link in self._links:
+            link.close()
+
+    def send(self, to: NodeId, message: PeerMessage) -> None:
+        """Sends a message, or drops it if there is no link."""
+        link = self._admission.link_for_messages(to)
+        if link is not None and not link.is_over:
+            deliver = partial(link.called.message_arrived, link)
+            self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
+
+    def turn_ended(self, membership: Membership, level: int) -> None:
+        """Applies what has changed: the members' list, the first entry, the level."""
+        if membership != self._membership:
+            self._membership = membership
+            self._admission.members_changed(membership, self._owner.clock.now)
+        if self._is_log_empty and self._founding.has_data:
+            self._is_log_empty = False
+            self._admission.log_begun()
+        if level != self._level:
+            self._level = level
+            self._admission.level_raised(level, self._owner.clock.now)
+        self._carry_out_decisions()
+
+    def break_with(self, peer: NodeId) -> None:
+        """Breaks the links with another server."""
+        for link in (self._admission.outgoing(peer), self._admission.incoming(peer)):
+            if link is not None:
+                link.close()
+
+    def _carry_out_decisions(self) -> None:  # noqa: PLR0912 - one for each decision
+        for decision in self._admission.take_decisions():
+            match decision:
+                case AcceptLink(link):
+                    self._accept(link)
+                case RefuseLink(link, refusal):
+                    self._owner.happened["servers refused"] += 1
+                    self._send_refusal(link, refusal)
+                    link.close()
+                case DismissPeer(link, reason):
+                    self._owner.happened["servers told that they were removed"] += 1
+                    self._send_refusal(link, Refusal(reason, was_removed=True))
+                    self.do_after(_DISMISSAL_US, partial(self._end_dismissal, link))
+                case CloseLink(link) | AbortLink(link):
+                    link.close()
+                case RememberPeer(peer, data_id):
+                    self._store.remember_peer(peer, data_id)
+                    self._owner.peer_identified(peer, data_id)
+                case RememberOrigin(origin):
+                    self._store.remember_origin(origin)
+                case StartConnecting(peer):
+                    self._connect(peer)
+                case RetryNow(peer):
+                    if peer not in self._attempts:
+                        self._connect(peer)
+                case StopConnecting(peer):
+                    self._stop_connecting(peer)
+                case LinkUp(peer, hello):
+                    self._owner.peer_announced(hello)
+                    self._owner.link_changed(peer, up=True)
+                case LinkDown(peer):
+                    self._owner.link_changed(peer, up=False)
+
+    def _end_dismissal(self, link: _Link) -> None:
+        self._admission.dismissal_ended(link, link.caller.me)
+        self._carry_out_decisions()
+
+    def _send_refusal(self, link: _Link, refusal: Refusal) -> None:
+        end, data = link.other_end(self), encode_refusal(refusal)
+        self.network.carry(self.me, end.me, data, partial(end.refusal_arrived, link, data))
+
+    # ------------------------------------------------------------------ connecting
+
+    def _connect(self, peer: NodeId) -> None:
+        """Tries to open a link, and again after a pause if there is none by then."""
+        self._abandon_attempt(peer)
+        self._connect_later(peer)
+        self._admission.next_address(peer)  # here servers are found by their numbers alone
+        called = self._peer(peer)
+        if called is None:
+            return
+        hello = self._admission.hello_to(peer, date_ms=self._owner.date_ms)
+        link = self._attempts[peer] = _Link(self, called, hello)
+        self._links[link] = None
+        mine = encode_hello(hello)
+        self.network.carry(self.me, peer, mine, partial(called.hello_arrived, link, mine))
+
+    def _abandon_attempt(self, peer: NodeId) -> None:
+        attempt = self._attempts.pop(peer, None)
+        if attempt is not None:
+            attempt.close()
+            self._admission.attempt_failed(peer)
+
+    def _connect_later(self, peer: NodeId) -> None:
+        self._timers_set += 1
+        self._timers[peer] = self._timers_set
+        self.do_after(self._draw_pause(), partial(self._end_pause, peer, self._timers_set))
+
+    def _end_pause(self, peer: NodeId, timer: int) -> None:
+        if self._timers.get(peer) == timer and self._admission.outgoing(peer) is None:
+            self._connect(peer)
+
+    def _stop_connecting(self, peer: NodeId) -> None:
+        del self._timers[peer]
+        for link in (self._attempts.pop(peer, None), self._admission.outgoing(peer)):
+            if link is not None:
+                link.close()
+
+    def _accept(self, link: _Link) -> None:
+        if link.caller is self:
+            del self._attempts[link.called.me]
+            return
+        mine = encode_hello(self._admission.hello_to(None, date_ms=self._owner.date_ms))
+        caller = link.caller
+        self.network.carry(self.me, caller.me, mine, partial(caller.hello_arrived, link, mine))
+
+    # ------------------------------------------------------------------ what arrives
+
+    def hello_arrived(self, link: _Link, theirs: bytes) -> None:
+        """Handles the hello of the other end."""
+        self._do(partial(self._take_hello, link, decode_hello(theirs)))
+
+    def _take_hello(self, link: _Link, theirs: Hello) -> None:
+        is_caller = link.caller is self
+        if is_caller:
+            is_awaited = self._attempts.get(link.called.me) is link
+        else:
+            is_awaited, link.is_judged = not link.is_judged, True
+        if link.is_over or not is_awaited:
+            return
+        if not is_caller:
+            self._links[link] = None
+            self._admission.incoming_opened(link)
+        self._admission.hello_received(
+            link,
+            link.hello if is_caller else self._admission.hello_to(None),
+            theirs,
+            self._owner.clock.now,
+            acknowledged=self._owner.acknowledged_by(theirs.sender),
+        )
+        self._carry_out_decisions()
+
+    def refusal_arrived(self, link: _Link, refusal: bytes) -> None:
+        """Handles a refusal of the other end, which may have accepted this server before."""
+        self._do(partial(self._take_refusal, link, decode_refusal(refusal)))
+
+    def _take_refusal(self, link: _Link, refusal: Refusal) -> None:
+        if refusal.was_removed:
+            self._admission.removal_reported(link)
+            self._owner.removed()
+        link.close()
+        if refusal.is_outdated:
+            self._store.mark_outdated()
+        if refusal.has_data and link.caller is self:
+            self._admission.refused_by_data(link.called.me, self._owner.clock.now)
+            self._carry_out_decisions()
+
+    def message_arrived(self, link: _Link, message: PeerMessage) -> None:
+        """Handles a message from the other end."""
+        self._do(partial(self._take_message, link, message))
+
+    def _take_message(self, link: _Link, message: PeerMessage) -> None:
+        sender = link.caller.me
+        if not link.is_over and self._admission.incoming(sender) is link:
+            self._owner.received(sender, message)
+
+    def link_lost(self, link: _Link) -> None:
+        """Handles the end of a link."""
+        self._links.pop(link, None)
+        peer = link.called.me
+        if self._attempts.get(peer) is link:
+            self._abandon_attempt(peer)
+        was_outgoing = self._admission.outgoing(peer) is link
+        self._admission.link_lost(link)
+        self._carry_out_decisions()
+        if was_outgoing and peer in self._timers:
+            self._connect_later(peer)
+
+    # ------------------------------------------------------------------ in this process
+
+    def _do(self, action: Callable[[], None]) -> None:
+        self._process.do(partial(self._perform, action))
+
+    def do_after(self, delay: int, action: Callable[[], None]) -> None:
+        """Runs an action after a delay, if this process still runs then."""
+        self._process.after(delay, partial(self._perform, action))

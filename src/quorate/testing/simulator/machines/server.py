@@ -1,0 +1,488 @@
+"""A simulated server: a machine with a clock and a disk, on which processes start and end.
+
+A process runs one production node (`driver`). It can be killed, lose power in the middle of a disk
+operation, be paused, and start again on what the disk then holds.
+"""
+
+import contextlib
+import random
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from quorate.kv.errors import CommandError
+from quorate.kv.machine import KeyValueMachine
+from quorate.node.node import Node
+from quorate.node.service import TABLE
+from quorate.protocol.status import NodeInfo
+from quorate.raft.configuration import Member, NodeId
+from quorate.raft.messages import InstallSnapshot, PeerMessage
+from quorate.raft.ready import Acknowledged, Envelope
+from quorate.replica.replicated_state import UnknownLevelError
+from quorate.storage.errors import StorageError
+from quorate.storage.store import Store
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.driver import ProcessFailure, SimulatedDriver
+from quorate.testing.simulator.machines.memory_disk import StoppedError
+from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.peer_links import PeerLinks
+from quorate.testing.simulator.machines.process import Process
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server_disk import CLUSTER_ID, ServerDisk
+from quorate.testing.simulator.machines.slices import DrawnSlices
+from quorate.testing.simulator.machines.snapshot_jobs import AppliedState
+from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.settings import ServerSettings
+from quorate.wire.announcement import FEATURES, LEVELS
+from quorate.wire.peer_hello import Hello
+
+FIRST_DATE_MS = 1_700_000_000_000
+"""The true date when a run begins."""
+
+_PATIENCE_US = 10_000_000
+"""As `runtime.founding.PATIENCE_S`."""
+
+_SLICED_TABLE = msgspec.structs.replace(
+    TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
+)
+"""Has a pause point wherever it counts work, since the commands of a simulation are small."""
+
+
+class SimulatedServer:
+    """One server of a simulated cluster.
+
+    Args:
+        member: its id and address.
+        members: the whole cluster; empty if this server joins later.
+        scheduler: virtual time.
+        network: carries its messages.
+        clock: its own clock.
+        rng: decides everything that is random on this server.
+        settings: how it behaves.
+        peer: returns another server by id.
+        handshakes: servers exchange hellos and refuse each other, as in production. Without them,
+            every server talks to every other, and no data ids are known.
+        slices: lets commands pause; without it they do not.
+
+    Attributes:
+        has_acted: whether anything has happened on it since `Invariants` set this to False.
+        founders: the members that the cluster is started with; none if this server joins later.
+        disk: its disk, with the record of what that must hold.
+        levels: that it knows from its next start on.
+        patience_us: after which it founds a cluster with a majority; None as with `--rejoin`.
+        date_error_ms: how far its wall clock is ahead.
+        clock: its own clock.
+        node: the running node; None while the server is down.
+        failure: the error by which it has stopped itself; None if it has not.
+        why_down: why it is down; empty if it runs, or was never started.
+        happened: how often each event has happened, by name.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        members: tuple[Member, ...],
+        *,
+        scheduler: Scheduler,
+        network: Network,
+        clock: Clock,
+        rng: random.Random,
+        settings: ServerSettings,
+        peer: Callable[[NodeId], "SimulatedServer"],
+        handshakes: bool = False,
+        slices: DrawnSlices | None = None,
+    ) -> None:
+        self.id = member.id
+        self.has_acted = False
+        self.levels = LEVELS
+        self.patience_us: int | None = _PATIENCE_US
+        self.date_error_ms = 0
+        self.founders = members
+        self.clock = clock
+        self.node: Node | None = None
+        self.failure: str | None = None
+        self.why_down = ""
+        self.happened: Counter[str] = Counter()
+        self._member = member
+        self._scheduler = scheduler
+        self._network = network
+        self._rng = rng
+        self._settings = settings
+        self._peer = peer
+        self._others = [other.id for other in members if other.id != member.id]
+        self._process = Process(scheduler, self._note_activity)
+        self._handshakes = handshakes
+        self._slices = slices
+        self._starts = 0
+        self._store: Store | None = None
+        self._links: PeerLinks | None = None
+        self._driver: SimulatedDriver | None = None
+        self.disk = ServerDisk(member.id, members, scheduler=scheduler, rng=rng, settings=settings)
+        network.attach(self.id, self)
+
+    @property
+    def is_up(self) -> bool:
+        return self.node is not None
+
+    @property
+    def is_paused(self) -> bool:
+        return self.node is not None and self._process.is_paused
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether events wait for the end of a pause."""
+        return self.node is not None and self._process.is_behind
+
+    @property
+    def has_applied_all(self) -> bool:
+        """Whether it runs and has applied its whole log."""
+        return self.node is not None and self.node.state.last_applied == self.node.raft.last_index
+
+    @property
+    def works_on_snapshots(self) -> bool:
+        return self._driver is not None and self._driver.snapshots.is_busy
+
+    @property
+    def lacks_its_snapshot(self) -> bool:
+        """Whether its snapshot is damaged and was not replaced yet."""
+        return self.disk.record.lacks_snapshot
+
+    def take_snapshot_states(self) -> list[AppliedState]:
+        """Returns the states of which it has begun a snapshot, or that it has restored."""
+        if self._driver is None or not self._driver.snapshots.states:
+            return []
+        states, self._driver.snapshots.states = self._driver.snapshots.states, []
+        return states
+
+    # ------------------------------------------------------------------ start and end
+
+    def start(self) -> None:
+        """Starts a process on what the disk holds."""
+        assert self.node is None
+        self._process = Process(self._scheduler, self._note_activity)
+        self._note_activity()
+        self.failure = None
+        try:
+            self._store = self.disk.open_store()
+        except StoppedError:
+            self.happened["stopped in its start"] += 1
+            self._lose_power("at an operation of its disk, while it started")
+            return
+        except StorageError as error:
+            self._stop_by_itself(error)
+            return
+        self.happened["started"] += 1
+        self.why_down = ""
+        durable = self._store.take_durable_state()
+        self.happened["started without its snapshot"] += durable.snapshot_is_lost
+        if self.disk.record.recovered(durable):
+            self.happened["found an unsynced write"] += 1
+        self.node = Node(
+            self._store.identity,
+            durable=durable,
+            rng=self._rng,
+            now=self.clock.now,
+            settings=msgspec.structs.replace(self._settings.node, levels=self.levels),
+            info=NodeInfo(
+                client_address=self._member.client_address,
+                cluster_id=CLUSTER_ID,
+                data_id=self.disk.data_id if self._handshakes else "",
+                version="0",
+                started_ms=self.date_ms,
+            ),
+            raft_state_bytes=self._store.raft_state_bytes,
+            users=self._store.users,
+            service=TABLE if self._slices is None else _SLICED_TABLE,
+            timer=self._slices,
+        )
+        self._driver = SimulatedDriver(
+            self.node,
+            self._store,
+            self,
+            process=self._process,
+            disk=self.disk,
+            clock=self.clock,
+            rng=self._rng,
+            turn_us=self._settings.turn_us,
+            slice_us=0 if self._slices is None else self._slices.duration_us,
+            happened=self.happened,
+        )
+        if self._handshakes:
+            self._start_links(self._driver)
+        else:
+            for other in self._others:
+                self.node.comparer.announced(other, takes_reports=True)
+            self._tell_peers(up=True)
+        self._driver.schedule_turn()
+
+    def _start_links(self, driver: SimulatedDriver) -> None:
+        assert self._store is not None
+        assert self.node is not None
+        self._starts += 1
+        hello = Hello(
+            cluster_id=CLUSTER_ID,
+            sender=self.id,
+            to=None,
+            data_id=self.disk.data_id,
+            boot=self._store.identity.boot,
+            client_address=self._member.client_address,
+            peer_address=f"server:{100 + self.id}",
+            has_joined=not self.founders,
+            life=f"{self.id}-{self._starts}",
+            levels=self.levels,
+            features=FEATURES,
+            first_term=self.node.raft.current_term,
+            first_index=self.node.raft.last_index,
+        )
+        self._links = PeerLinks(
+            hello,
+            self.node.raft.membership,
+            owner=self,
+            founding=self.node.founding,
+            store=self._store,
+            network=self._network,
+            draw_pause=partial(self._rng.randrange, 1, self._settings.call_pause_us),
+            peer=lambda node: self._peer(node)._links,  # noqa: SLF001 - of this class
+            process=self._process,
+            perform=driver.do,
+        )
+        driver.do(partial(self._links.start, patience_us=self.patience_us))
+
+    def kill(self, *, power: bool) -> None:
+        """Ends the process; with `power`, unsynced data may be lost too."""
+        if self.node is None:
+            return
+        if power:
+            self._lose_power()
+        else:
+            self.why_down = "killed"
+            self._end()
+            self.disk.files.kill()
+
+    def _lose_power(self, when: str = "") -> None:
+        self.why_down = f"lost power {when}".rstrip()
+        self._end()
+        self.disk.files.crash(self._rng)
+
+    def _stop_by_itself(self, error: StorageError | UnknownLevelError) -> None:
+        self.happened["stopped by itself"] += 1
+        self.failure = self.why_down = str(error)
+        self._end()
+        self.disk.files.kill()
+
+    def _end(self) -> None:
+        self.happened["ended"] += 1
+        self._note_activity()
+        self._process.end()
+        if self._links is not None:
+            self._links.end()
+        if self.node is not None:
+            self.happened["ended in an open entry"] += self.node.state.is_entry_open
+            self.node.stop()
+        driver, self._driver = self._driver, None
+        self.node = self._store = self._links = None
+        if driver is not None:
+            driver.close_streams()
+        if not self._handshakes:
+            for other in self._others:
+                self._network.connection_lost(self.id, other)
+            self._tell_peers(up=False)
+
+    def _tell_peers(self, *, up: bool) -> None:
+        for other in self._others:
+            tell = partial(self._peer(other).link_changed, self.id, up=up)
+            self._scheduler.after(self._network.latency(), tell)
+
+    def _note_activity(self) -> None:
+        self.has_acted = True
+
+    # ------------------------------------------------------------------ faults
+
+    def pause(self, duration_us: int) -> None:
+        """Stops the process for a while, as by SIGSTOP."""
+        self._process.pause(duration_us)
+
+    def suspend(self, duration_us: int) -> None:
+        """Stops the machine for a while, its clock too, so that the process cannot notice."""
+        self.clock.stop_for(duration_us)
+        self._process.pause(duration_us)
+
+    def jump_ahead(self, duration_us: int) -> None:
+        """Lets its clock jump ahead, as if the machine had been suspended."""
+        self.clock.jump(duration_us)
+        self._reset_alarm()
+
+    def correct_clock(self) -> None:
+        """Lets its clock run at the right rate from now on."""
+        self.clock.correct_rate()
+        self._reset_alarm()
+
+    def _reset_alarm(self) -> None:
+        if self._driver is not None:
+            self._driver.set_alarm()
+
+    def damage_snapshot(self, *, restarts: bool) -> bool:
+        """Changes a byte of its snapshot.
+
+        Args:
+            restarts: the server is killed, so that it notices the damage when it starts; otherwise
+                it notices it when it sends the snapshot.
+
+        Returns:
+            False if nothing was changed, because it has no snapshot, or more than one.
+        """
+        if self.node is None or not self.disk.has_one_snapshot:
+            return False
+        status = self.node.status()
+        if status.snapshot_taking or status.snapshot_receiving or status.snapshot_restoring:
+            return False
+        if restarts:
+            self.kill(power=False)
+            self.why_down = "killed, and its snapshot is damaged"
+        elif self.disk.record.snapshot is None:
+            return False  # the file is one that the server does not use
+        self.disk.damage_snapshot(is_noticed=restarts)
+        return True
+
+    def damage_log(self) -> bool:
+        """Changes a byte of its log; the server has to notice it, and gets an empty disk.
+
+        Returns:
+            False if nothing was changed, because the log has only its newest write.
+        """
+        damage = self.disk.draw_damage_to_log()
+        if damage is None:
+            return False
+        self.kill(power=False)
+        self.disk.damage_log(*damage)
+        self.happened["damaged logs noticed"] += 1
+        self.lose_disk()
+        return True
+
+    def lose_disk(self, *, founds_again: bool = False) -> None:
+        """Replaces its disk by an empty one, on which it has to join, or tries to found again."""
+        self.kill(power=False)
+        self.why_down = "its disk is lost"
+        self.founders = self.founders if founds_again else ()
+        self.disk.replace(self.founders)
+        self.failure = None
+
+    def break_link(self, peer: NodeId) -> None:
+        """Ends the connections with another server."""
+        if self._links is None:
+            self._network.connection_lost(self.id, peer)
+            self.link_changed(peer, up=False)
+        else:
+            self._links.break_with(peer)
+
+    def restore_link(self, peer: NodeId) -> None:
+        """Undoes `break_link`; with handshakes, the servers connect again by themselves."""
+        if self._links is None:
+            self.link_changed(peer, up=True)
+
+    # ------------------------------------------------------------------ events
+
+    def _feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
+        """Passes an event to the process, if one runs."""
+        if self._driver is not None:
+            self._driver.feed(action, schedules_turn=schedules_turn)
+
+    def received(self, sender: NodeId, message: PeerMessage) -> None:
+        driver = self._driver
+        if driver is None:
+            return
+
+        def receive(node: Node) -> None:
+            if self._links is not None and not self._links.listens_to(sender):
+                return
+            if isinstance(message, InstallSnapshot):
+                self.disk.record.offered(sender, message)
+            if node.replica.receive(sender, message, self.clock.now):
+                driver.schedule_turn()
+
+        driver.feed(receive, schedules_turn=False)
+
+    def link_changed(self, peer: NodeId, *, up: bool) -> None:
+        self._feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))
+
+    def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
+        def tell(node: Node) -> None:
+            node.replica.link_carries(peer, is_carrying=is_carrying, now=self.clock.now)
+
+        self._feed(tell, schedules_turn=False)
+
+    def sign_of_life(self, peer: NodeId) -> None:
+        def tell(node: Node) -> None:
+            node.replica.sign_of_life(peer, self.clock.now)
+
+        self._feed(tell, schedules_turn=False)
+
+    @property
+    def date_ms(self) -> int:
+        """What its wall clock shows."""
+        return FIRST_DATE_MS + self._scheduler.now // 1000 + self.date_error_ms
+
+    def peer_announced(self, hello: Hello) -> None:
+        self._feed(lambda node: node.peer_announced(hello, self.date_ms, self.clock.now))
+
+    def peer_identified(self, peer: NodeId, data_id: str) -> None:
+        self._feed(lambda node: node.members.identified(peer, data_id))
+
+    def removed(self) -> None:
+        self._feed(lambda node: node.removed())
+
+    def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
+        """Returns what another server has acknowledged to this one, if this one leads."""
+        return None if self.node is None else self.node.raft.acknowledged_by(peer)
+
+    def ask_for_snapshot(self) -> None:
+        self._feed(lambda node: node.replica.request_snapshot())
+
+    def ask_for_comparison(self) -> None:
+        """Begins a round, if this server leads and can."""
+
+        def begin(node: Node) -> None:
+            with contextlib.suppress(CommandError):
+                node.comparer.begin_round(self.clock.now)
+                self.happened["comparisons begun"] += 1
+
+        self._feed(begin)
+
+    def stream_opened(self, stream: Stream) -> bool:
+        if self._driver is None:
+            return False
+        self._driver.open_stream(stream)
+        return True
+
+    def stream_data(self, stream: Stream, data: bytes) -> None:
+        if self._driver is not None:
+            self._driver.stream_data(stream, data)
+
+    def stream_lost(self, stream: Stream) -> None:
+        if self._driver is not None:
+            self._driver.stream_lost(stream)
+
+    # ------------------------------------------------------------------ called by the driver
+
+    def transmit(self, envelope: Envelope) -> None:
+        if self._links is not None:
+            self._links.send(envelope.to, envelope.message)
+            return
+        receiver = self._peer(envelope.to)
+        self._network.send(self.id, envelope.to, envelope.message, receiver.received)
+
+    def turn_ended(self) -> None:
+        if self._links is not None and self.node is not None:
+            self._links.turn_ended(self.node.raft.membership, self.node.level.present)
+
+    def process_failed(self, error: ProcessFailure) -> None:
+        if isinstance(error, StoppedError):
+            self._lose_power("in an operation of its disk")
+        else:
+            self._stop_by_itself(error)
+
+    def may_send_damaged(self, node: NodeId, index: int) -> bool:
+        """Whether the snapshot of an index that a server sends may be damaged."""
+        return self._peer(node).disk.may_send_damaged(index)

@@ -1,0 +1,197 @@
+"""Coroutines on a scheduler, so that a test can wait in the middle of a function.
+
+Deterministic: after each scheduled action, the tasks that it made ready run in the order in which
+they became ready, until all of them wait; then the next action runs. An exception in a task that no
+other task awaits at that moment ends the run: `Tasks.run` raises it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, TypeVar
+
+from quorate.testing.simulator.errors import LivenessError
+from quorate.testing.simulator.machines.scheduler import MAX_AT_ONCE, Scheduler
+
+T = TypeVar("T")
+
+
+class Future(Generic[T]):
+    """A value that is set once; any number of tasks may await it, before and after."""
+
+    __slots__ = ("_callbacks", "_error", "_value", "is_done")
+
+    def __init__(self) -> None:
+        self.is_done = False
+        self._value: T
+        self._error: BaseException | None = None
+        self._callbacks: list[Callable[[], None]] = []
+
+    def set(self, value: T) -> None:
+        """Sets the value and makes the tasks that await it ready."""
+        self._value = value
+        self._finish()
+
+    @property
+    def value(self) -> T:
+        """The value; if a task failed instead, its exception is raised."""
+        assert self.is_done
+        if self._error is not None:
+            raise self._error
+        return self._value
+
+    def when_done(self, callback: Callable[[], None]) -> None:
+        """Calls this as soon as the value is set, which may be at once."""
+        if self.is_done:
+            callback()
+        else:
+            self._callbacks.append(callback)
+
+    def wait(self, task: "Task[Any]") -> None:
+        """Makes the task ready when the value is set."""
+        self._callbacks.append(task.make_ready)
+
+    def __await__(self) -> Generator["Future[Any]", None, T]:
+        if not self.is_done:
+            yield self
+        return self.value
+
+    def _finish(self) -> None:
+        assert not self.is_done, "a future is set once"
+        self.is_done = True
+        callbacks, self._callbacks = self._callbacks, []
+        for callback in callbacks:
+            callback()
+
+
+class Task(Future[T]):
+    """A coroutine that runs by itself; awaiting it gives its result, or raises its exception."""
+
+    __slots__ = ("_coroutine", "_tasks")
+
+    def __init__(self, tasks: "Tasks", coroutine: Coroutine[Any, Any, T]) -> None:
+        super().__init__()
+        self._tasks = tasks
+        self._coroutine = coroutine
+
+    def step(self) -> None:
+        """Runs the coroutine up to its next wait."""
+        try:
+            awaited = self._coroutine.send(None)
+        except StopIteration as end:
+            self._tasks.forget(self)
+            self.set(end.value)
+        except BaseException as error:
+            self._tasks.forget(self)
+            if not self._callbacks:
+                raise
+            self._error = error
+            self._finish()
+        else:
+            awaited.wait(self)
+
+    def make_ready(self) -> None:
+        """Queues the task behind all that are ready."""
+        self._tasks.ready.append(self)
+
+    def close(self) -> None:
+        """Ends the coroutine where it waits; its `finally` clauses run now."""
+        self._coroutine.close()
+
+
+class _Sleep:
+    """Makes a task that awaits it wait until a time."""
+
+    __slots__ = ("_scheduler", "_until")
+
+    def __init__(self, scheduler: Scheduler, until: int) -> None:
+        self._scheduler = scheduler
+        self._until = until
+
+    def __await__(self) -> Generator["_Sleep", None, None]:
+        yield self
+
+    def wait(self, task: Task[Any]) -> None:
+        self._scheduler.at(self._until, task.make_ready)
+
+
+class Tasks:
+    """All tasks of one run.
+
+    Args:
+        scheduler: tells the time and wakes tasks that sleep.
+
+    Attributes:
+        ready: the tasks that run next, in order.
+    """
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self.scheduler = scheduler
+        self.ready: deque[Task[Any]] = deque()
+        self._alive: dict[Task[Any], None] = {}
+
+    @property
+    def now(self) -> int:
+        """The time in microseconds since the start."""
+        return self.scheduler.now
+
+    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
+        """Starts a coroutine as a task; its first step comes after all that are ready."""
+        task = Task(self, coroutine)
+        self._alive[task] = None
+        self.ready.append(task)
+        return task
+
+    def sleep(self, duration_us: int) -> _Sleep:
+        """Returns what a task awaits to sleep for a time."""
+        return _Sleep(self.scheduler, self.scheduler.now + duration_us)
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Runs a coroutine to its end, and all other tasks until then.
+
+        Raises:
+            LivenessError: it waits for a value that is never set, or some task never waits.
+            BaseException: whatever it has raised, or a task that no other awaits.
+        """
+        task = self.spawn(coroutine)
+        steps = 0
+        while not task.is_done:
+            if self.ready:
+                self.ready.popleft().step()
+                steps += 1
+                if steps > MAX_AT_ONCE:
+                    raise LivenessError(f"more than {MAX_AT_ONCE} steps of tasks at {self.now} us")
+            else:
+                steps = 0
+                self.scheduler.step()
+        return task.value
+
+    def cancel_all(self) -> None:
+        """Ends all tasks where they wait."""
+        self.ready.clear()
+        while self._alive:
+            task, _ = self._alive.popitem()
+            task.close()
+
+    def forget(self, task: Task[Any]) -> None:
+        """Removes a task that has ended."""
+        del self._alive[task]
+
+
+class Channel(Generic[T]):
+    """A queue from any number of tasks to one, which waits while the queue is empty."""
+
+    def __init__(self) -> None:
+        self._items: deque[T] = deque()
+        self._arrival: Future[None] | None = None
+
+    def put(self, item: T) -> None:
+        self._items.append(item)
+        if self._arrival is not None:
+            self._arrival.set(None)
+            self._arrival = None
+
+    async def take(self) -> T:
+        while not self._items:
+            self._arrival = Future()
+            await self._arrival
+        return self._items.popleft()

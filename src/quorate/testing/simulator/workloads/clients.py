@@ -1,0 +1,407 @@
+"""Simulated clients: some are Clerks, some are plain connections, like those of any Redis client.
+
+They append unique elements and read, and record every outcome in a `History`. A Clerk runs the
+production core. A plain client has no session and repeats nothing. One more client writes large
+values, whose outcomes are not recorded.
+"""
+
+import random
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.ready import Connect
+from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.history import Append, History, Read, Writer
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.stream import Stream, StreamClient
+from quorate.testing.simulator.settings import ClientSettings
+from quorate.wire.resp_client import (
+    ReceivedReply,
+    ReplyLimits,
+    ReplyParser,
+    encode_command,
+    encode_commands,
+)
+
+Dial = Callable[[str, StreamClient], Stream]
+"""Connects a client to the server at an address."""
+
+LARGEST_VALUE_BYTES = 40_000
+"""The longest value in a simulated run."""
+LARGE_VALUE_PAUSE_US = 300_000
+"""The longest pause between two large values, unless another one is given."""
+_KEYS = 3
+_KEYS_LAST_US = 8_000_000
+"""After this time clients turn to new keys: ever longer values would make reads ever slower."""
+
+
+class Client(Protocol):
+    """What every client of a simulated cluster can do."""
+
+    def start(self) -> None:
+        """Starts the first calls."""
+
+    def stop(self) -> None:
+        """Starts no further calls."""
+
+    def break_connection(self) -> None:
+        """Breaks its connections, if it has any."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every call has ended."""
+
+
+def random_key(rng: random.Random, now: int) -> bytes:
+    return b"key-%d" % (now // _KEYS_LAST_US * _KEYS + rng.randrange(_KEYS))
+
+
+class ClerkClient:
+    """A Clerk with up to `concurrency` calls at a time."""
+
+    def __init__(
+        self,
+        name: bytes,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        history: History,
+        rng: random.Random,
+        settings: ClientSettings,
+        concurrency: int,
+    ) -> None:
+        self._writer = Writer(name, is_ordered=concurrency == 1, settles=True)
+        self._dial = dial
+        self._scheduler = scheduler
+        self._history = history
+        self._rng = rng
+        self._settings = settings
+        self._concurrency = concurrency
+        self._core = ClerkCore(servers, rng, settings.clerk)
+        self._links: dict[int, _ClerkLink] = {}
+        self._pending: dict[int, Append | Read] = {}
+        self._stopped = False
+        self._timer = 0
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._pending
+
+    def start(self) -> None:
+        for _ in range(self._concurrency):
+            self._call()
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        for link in self._links.values():
+            link.stream.close()
+
+    def _call(self) -> None:
+        if self._stopped:
+            return
+        now = self._scheduler.now
+        key = random_key(self._rng, now)
+        deadline = None
+        if self._rng.random() < self._settings.deadlines:
+            deadline = now + self._rng.randrange(2_000_000)
+        if self._rng.random() < self._settings.reads:
+            ticket = self._core.call(operations.get(key), now, deadline)
+            self._pending[ticket] = self._history.begin_read(self._writer, key, now)
+        else:
+            append = self._history.begin_append(self._writer, key, now)
+            ticket = self._core.call(operations.append(key, append.element), now, deadline)
+            self._pending[ticket] = append
+        self._drain()
+
+    def _ended(self, ticket: int, result: object) -> None:
+        now = self._scheduler.now
+        match self._pending.pop(ticket), result:
+            case Append() as append, NotExecutedError():
+                self._history.not_executed(append, now)
+            case Append() as append, OutcomeUnknownError():
+                self._history.unknown(append, now)
+            case Append() as append, int(length):
+                self._history.acknowledged(append, length, now)
+            case Read() as read, bytes(value):
+                self._history.answered(read, value, now)
+            case Read(), ClerkError():
+                pass
+            case call, unexpected:
+                raise AssertionError(f"{call} ended with {unexpected!r}")
+        self._scheduler.after(self._rng.randrange(1, self._settings.pause_us), self._call)
+
+    def _drain(self) -> None:
+        ready = self._core.take_ready()
+        for number in ready.disconnect:
+            self._links.pop(number).close()
+        for connect in ready.connect:
+            self._links[connect.number] = _ClerkLink(self, connect, self._dial)
+        for number, requests in ready.requests.items():
+            self._links[number].stream.send_to_server(encode_commands(requests))
+        for outcome in ready.outcomes:
+            self._ended(outcome.ticket, outcome.result)
+        self._set_timer()
+
+    def _set_timer(self) -> None:
+        due = self._core.deadline()
+        if due is None or (self._timer and self._timer <= due):
+            return
+        self._timer = due
+        self._scheduler.at(due, partial(self._wake, due))
+
+    def _wake(self, due: int) -> None:
+        if self._timer == due:
+            self._timer = 0
+            for number, link in self._links.items():
+                if link.take_progress():
+                    self._core.progressed(number, self._scheduler.now)
+            self._core.wake(self._scheduler.now)
+            self._drain()
+
+    # ------------------------------------------------------------------ called by its links
+
+    def link_connected(self, number: int) -> None:
+        self._core.connected(number, self._scheduler.now)
+        self._drain()
+
+    def link_received(self, number: int, replies: list[ReceivedReply]) -> None:
+        self._links[number].take_progress()  # it is reported here, not when the timer is due
+        self._core.progressed(number, self._scheduler.now)
+        for reply in replies:
+            self._core.received(number, reply, self._scheduler.now)
+        self._drain()
+
+    def link_lost(self, number: int) -> None:
+        self._core.connection_lost(number, self._scheduler.now)
+        self._drain()
+
+
+class _ClerkLink:
+    """One connection of a Clerk."""
+
+    def __init__(self, client: ClerkClient, connect: Connect, dial: Dial) -> None:
+        self._number = connect.number
+        self._client: ClerkClient | None = client
+        self._arrived_bytes = 0
+        self._replies = ReplyParser()
+        self.stream = dial(connect.server, self)
+
+    def take_progress(self) -> bool:
+        """Returns whether more of the requests has reached the server since the last call."""
+        before, self._arrived_bytes = self._arrived_bytes, self.stream.arrived_bytes
+        return self._arrived_bytes > before
+
+    def close(self) -> None:
+        """Closes the connection, and tells the Clerk nothing more of it."""
+        self._client = None
+        self.stream.close()
+
+    def connected(self) -> None:
+        if self._client is not None:
+            self._client.link_connected(self._number)
+
+    def data_received(self, data: bytes) -> None:
+        if self._client is not None:
+            self._client.link_received(self._number, self._replies.receive(data))
+
+    def connection_lost(self) -> None:
+        if self._client is not None:
+            self._client.link_lost(self._number)
+
+
+class PlainClient:
+    """A connection without a session, that sends commands without waiting for replies.
+
+    When it breaks, another one follows, perhaps to another server. Each connection is a writer of
+    its own in the history: what was sent on an earlier one may still take effect later.
+    """
+
+    def __init__(
+        self,
+        name: bytes,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        history: History,
+        rng: random.Random,
+        settings: ClientSettings,
+    ) -> None:
+        self._name = name
+        self._servers = servers
+        self._dial = dial
+        self._scheduler = scheduler
+        self._history = history
+        self._rng = rng
+        self._settings = settings
+        self._connections = 0
+        self._stream: Stream | None = None
+        self._writer = Writer(b"")
+        self._parser = ReplyParser(ReplyLimits())
+        self._pending: deque[Append | Read] = deque()
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._pending
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+
+    def start(self) -> None:
+        if self._stopped:
+            return
+        self._connections += 1
+        self._writer = Writer(b"%b-%d" % (self._name, self._connections), is_ordered=True)
+        self._parser = ReplyParser(ReplyLimits())
+        self._stream = self._dial(self._rng.choice(self._servers), self)
+
+    def _send_commands(self, stream: Stream) -> None:
+        """Sends a few commands, and again after a pause, until the connection ends."""
+        if self._stopped or self._stream is not stream:
+            return
+        room = self._settings.pipeline - len(self._pending)
+        commands = [self._command() for _ in range(min(room, self._rng.choice((1, 1, 2, 5))))]
+        if commands:
+            stream.send_to_server(b"".join(commands))
+        pause = self._rng.randrange(1, self._settings.pause_us)
+        self._scheduler.after(pause, partial(self._send_commands, stream))
+
+    def _command(self) -> bytes:
+        now = self._scheduler.now
+        key = random_key(self._rng, now)
+        if self._rng.random() < self._settings.reads:
+            self._pending.append(self._history.begin_read(self._writer, key, now))
+            return encode_command("GET", key)
+        append = self._history.begin_append(self._writer, key, now)
+        self._pending.append(append)
+        return encode_command("APPEND", key, append.element)
+
+    # ------------------------------------------------------------------ called by its stream
+
+    def connected(self) -> None:
+        assert self._stream is not None
+        self._send_commands(self._stream)
+
+    def data_received(self, data: bytes) -> None:
+        for reply in self._parser.receive(data):
+            self._ended(self._pending.popleft(), reply)
+
+    def connection_lost(self) -> None:
+        self._stream = None
+        for call in self._pending:
+            if isinstance(call, Append):
+                self._history.unknown(call, self._scheduler.now)
+        self._pending.clear()
+        self._scheduler.after(self._rng.randrange(1, 10 * self._settings.pause_us), self.start)
+
+    def _ended(self, call: Append | Read, reply: object) -> None:
+        now = self._scheduler.now
+        match call, reply:
+            case Append(), int(length):
+                self._history.acknowledged(call, length, now)
+            case Append(), ErrorReply(code="UNKNOWN"):
+                self._history.unknown(call, now)
+            case Append(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER" | "OOM"):
+                self._history.not_executed(call, now)
+            case Read(), bytes(value):
+                self._history.answered(call, value, now)
+            case Read(), None:
+                self._history.answered(call, b"", now)
+            case Read(), ErrorReply(code="UNAVAILABLE" | "NOTLEADER"):
+                pass
+            case _:
+                raise AssertionError(f"{call} was answered {reply!r}")
+
+
+class LargeValuesClient:
+    """A plain connection that sets large values, one at a time.
+
+    Snapshots then have several sections, and writes are so long that power can fail in the middle
+    of one. That no value is lost shows when the states of servers are compared.
+
+    Args:
+        servers: their addresses.
+        dial: connects to one.
+        scheduler: virtual time.
+        rng: draws the values and the pauses.
+        max_bytes: values are shorter than this.
+        keys: how many keys it writes to.
+        min_bytes: the length of the shortest value.
+        pause_us: the longest pause between two writes.
+    """
+
+    def __init__(
+        self,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        rng: random.Random,
+        max_bytes: int,
+        keys: int,
+        min_bytes: int = 1,
+        pause_us: int = LARGE_VALUE_PAUSE_US,
+    ) -> None:
+        self._servers = servers
+        self._dial = dial
+        self._scheduler = scheduler
+        self._rng = rng
+        self._min_bytes = min_bytes
+        self._max_bytes = max_bytes
+        self._keys = keys
+        self._pause_us = pause_us
+        self._stream: Stream | None = None
+        self._is_waiting = False
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._is_waiting
+
+    def start(self) -> None:
+        if not self._stopped:
+            self._stream = self._dial(self._rng.choice(self._servers), self)
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+
+    def _write(self, stream: Stream | None) -> None:
+        if self._stopped or stream is None or self._stream is not stream:
+            return
+        key = b"large-%d" % self._rng.randrange(self._keys)
+        value = self._rng.randbytes(self._rng.randrange(self._min_bytes, self._max_bytes))
+        stream.send_to_server(encode_command("SET", key, value))
+        self._is_waiting = True
+
+    # ------------------------------------------------------------------ called by its stream
+
+    def connected(self) -> None:
+        self._write(self._stream)
+
+    def data_received(self, data: bytes) -> None:
+        if data.endswith(b"\n"):  # the reply is whole; OK or an error, the next write follows
+            self._is_waiting = False
+            pause = self._rng.randrange(1, self._pause_us)
+            self._scheduler.after(pause, partial(self._write, self._stream))
+
+    def connection_lost(self) -> None:
+        self._stream = None
+        self._is_waiting = False
+        self._scheduler.after(self._rng.randrange(1, self._pause_us), self.start)

@@ -1,0 +1,183 @@
+"""Finds the files that belong together in the data directory of a Redis, and opens them."""
+
+import contextlib
+import os
+import re
+from pathlib import Path
+from typing import IO, NamedTuple
+
+from quorate.runtime.files.system_errors import cause_of
+from quorate.transfer.aof.manifest import MAX_MANIFEST_BYTES, files_of
+from quorate.transfer.records import SourceError
+
+MAX_OPEN_ATTEMPTS = 10
+PART_ADVICE = (
+    "give the folder with the manifest and all its files, usually appendonlydir. To import this "
+    "file alone, give --single-file"
+)
+
+_PART = re.compile(r"(?P<prefix>.+)\.\d+\.(?:base\.rdb|base\.aof|incr\.aof)", re.DOTALL)
+_TEMPORARY = "temp-"
+"""Redis writes a new manifest or base file under such a name, and then renames it."""
+
+
+class Part(NamedTuple):
+    """An open file, and its size when it was opened."""
+
+    path: Path
+    file: IO[bytes]
+    size: int
+
+
+def locate(path: Path) -> Path:
+    """Returns the manifest for a folder or for one of its files; else the one file to import.
+
+    Raises:
+        SourceError: there is none, there are several, or the path is a part without its manifest.
+    """
+    if path.is_dir():
+        return _in_folder(path)
+    if is_manifest(path) or not path.is_file():
+        return path
+    for each in (path, path.resolve()):
+        part = _PART.fullmatch(each.name)
+        for manifest in _manifests_in(each.parent):
+            if (part and manifest.stem == part["prefix"]) or _lists(manifest, each):
+                return manifest
+    if _PART.fullmatch(path.name) or (
+        path.name.startswith(_TEMPORARY) and path.suffix in {".aof", ".incr"}
+    ):
+        raise SourceError(f"it is only one of the append-only files of a Redis: {PART_ADVICE}")
+    if path.suffix == ".aof":  # as Redis 7 does, if both are there
+        return next((m for m in _manifests_below(path.parent) if m.stem == path.name), path)
+    return path
+
+
+def is_manifest(path: Path) -> bool:
+    return path.suffix == ".manifest"
+
+
+def append_only_in(folder: Path) -> list[Path]:
+    """Returns the manifests in a folder or directly below it; without any, its single files."""
+    return (
+        _manifests_in(folder)
+        or _manifests_below(folder)
+        or [path for path in _files_in(folder, "*.aof") if not _PART.fullmatch(path.name)]
+    )
+
+
+def paths_of(located: Path) -> list[Path]:
+    """Returns the files of a manifest in the order of loading, or the single file."""
+    if not is_manifest(located):
+        return [located]
+    with located.open("rb") as file:
+        names = files_of(file.read(MAX_MANIFEST_BYTES))
+    return [located.parent / os.fsdecode(name) for name in names]
+
+
+def open_parts(located: Path, stack: contextlib.ExitStack) -> list[Part]:
+    """Opens all files as of one instant. They stay readable when a rewrite removes them."""
+    for _ in range(MAX_OPEN_ATTEMPTS):
+        paths = paths_of(located)
+        with contextlib.ExitStack() as opened:
+            try:
+                files = [opened.enter_context(path.open("rb")) for path in paths]
+            except OSError as error:
+                if paths_of(located) != paths:
+                    continue
+                raise SourceError(
+                    f"cannot read {error.filename}, which its manifest names: {cause_of(error)}. "
+                    "Copy the whole folder again, while Redis does not rewrite it"
+                ) from None
+            sizes = [os.fstat(file.fileno()).st_size for file in files]
+            if paths_of(located) == paths:
+                stack.enter_context(opened.pop_all())
+                return list(map(Part, paths, files, sizes))
+    raise SourceError("its manifest changes all the time: stop Redis, or import from the server")
+
+
+def has_changed(located: Path, parts: list[Part]) -> bool:
+    """Whether a server has written or replaced the files since they were opened."""
+    try:
+        return paths_of(located) != [part.path for part in parts] or any(
+            (now := part.path.stat()).st_size != part.size
+            or not os.path.samestat(now, os.fstat(part.file.fileno()))
+            for part in parts
+        )
+    except (OSError, SourceError):
+        return True
+
+
+def unlisted(located: Path) -> list[Path]:
+    """Returns the files with writes that are later than all in the manifest."""
+    if not is_manifest(located):
+        return []
+    numbers = [_number_of_incr(located, path) for path in paths_of(located)]
+    text = located.read_bytes()  # names the history too
+    return [
+        path
+        for path in _files_in(located.parent, "*.incr.aof")
+        if _number_of_incr(located, path) > max(numbers)
+        and os.fsencode(path.name) not in text
+        and path.stat().st_size
+    ]
+
+
+def _number_of_incr(manifest: Path, path: Path) -> int:
+    found = re.fullmatch(rf"{re.escape(manifest.stem)}\.(\d+)\.incr\.aof", path.name)
+    return int(found[1]) if found else 0
+
+
+def _in_folder(folder: Path) -> Path:
+    next(folder.iterdir(), None)  # raises an error that a search would hide
+    found = append_only_in(folder)
+    if not found and (parts := _parts_near(folder)):
+        raise SourceError(
+            f"it has {parts[0].relative_to(folder)}, but not the manifest that lists the "
+            "append-only files: copy the whole folder again"
+        )
+    found = found or _files_in(folder, "*.rdb")
+    if len(found) > 1:
+        names = ", ".join(str(path.relative_to(folder)) for path in found)
+        raise SourceError(f"it has the data of several servers or times ({names}): give one file")
+    if not found:
+        raise SourceError(
+            "it is a folder without append-only files or an .rdb file: give the data directory of "
+            "Redis, which `CONFIG GET dir` names"
+        )
+    return found[0]
+
+
+def _parts_near(folder: Path) -> list[Path]:
+    paths = _files_in(folder, "*") + _files_in(folder, "*/*")
+    return [path for path in paths if _PART.fullmatch(path.name)]
+
+
+def _lists(manifest: Path, path: Path) -> bool:
+    try:
+        return path in paths_of(manifest)
+    except (OSError, SourceError):
+        return manifest.stem == path.name
+
+
+def _manifests_in(folder: Path) -> list[Path]:
+    return _files_in(folder, "*.manifest")
+
+
+def _manifests_below(folder: Path) -> list[Path]:
+    return _files_in(folder, "*/*.manifest")
+
+
+def _files_in(folder: Path, pattern: str) -> list[Path]:
+    paths = [path for path in sorted(folder.glob(pattern)) if not path.name.startswith(_TEMPORARY)]
+    return [p for p in paths if os.path.isfile(p) and (not is_manifest(p) or _is_of_redis(p))]  # noqa: PTH113 - never raises
+
+
+def _is_of_redis(manifest: Path) -> bool:
+    """Other programs have files with this suffix too."""
+    try:
+        with manifest.open("rb") as file:
+            head = file.read(MAX_MANIFEST_BYTES)
+    except OSError:
+        head = b""
+    return manifest.stem.endswith(".aof") or bool(re.search(rb"\bseq \d", head))

@@ -1,0 +1,170 @@
+"""Repeats the writes of append-only files in the cluster.
+
+Redis expires nothing while it loads them: a key that is long past its first deadline may be
+extended by a later command. So all deadlines are held until the last command is executed.
+"""
+
+import sqlite3
+from collections.abc import Iterable
+from itertools import groupby, islice
+from typing import Any
+
+from quorate.kv.data.keyspace import DATABASES
+from quorate.tools.importing.aof.losses import Losses
+from quorate.tools.importing.comparison import scan
+from quorate.tools.importing.deadlines import Deadlines
+from quorate.tools.importing.ledger import KeySet
+from quorate.tools.importing.loader import BATCH_BYTES, Loader
+from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, named
+from quorate.tools.importing.target import Target, check_fatal
+from quorate.transfer.aof.changes import Change
+from quorate.transfer.loading import Words
+from quorate.transfer.records import PART_MEMBERS, KeyRecord
+from quorate.transfer.translation import ANSWER_ONE, Key, keys_of, size_of
+
+BATCH_CHANGES = 2000
+_HOLD_MS = 10 * 365 * 86_400_000
+_MEETS_FOREIGN_KEY = (
+    "a command that wrote it would meet a key that the cluster had before, so it needs an empty "
+    "cluster"
+)
+
+
+class Replay:
+    """Writes in batches. The order holds within each database, and for commands on several.
+
+    Args:
+        target: the cluster.
+        ledger: keeps deadlines and lost keys.
+        foreign: the keys that the cluster had before. Each is replaced when the files write it.
+        console: for progress.
+    """
+
+    def __init__(
+        self, target: Target, ledger: sqlite3.Connection, foreign: KeySet, console: Console
+    ) -> None:
+        self._target = target
+        self._foreign = foreign
+        self._losses = Losses(ledger, "losses")
+        self._deadlines = Deadlines(ledger, target, KeySet(ledger, "stale"), console, _HOLD_MS)
+        self._queues: dict[int, list[Change]] = {}
+        self._queued = self._queued_bytes = 0
+
+    def load(self, records: Iterable[KeyRecord]) -> None:
+        self._flush()
+        loader = Loader(self._target, self._losses.add, self._deadlines.hold, may_exist=True)
+        for record in records:
+            self._foreign.discard((record.database, record.key))
+            loader.add(record)
+        loader.flush()
+
+    def apply(self, database: int, change: Change) -> None:
+        if self._foreign:
+            if change.is_deletion and change.written[0] in self._foreign:
+                return
+            change = self._apart_from_foreign_keys(database, change)
+        for words in change.commands:
+            if (keys := keys_of(database, words)) is not None:
+                self._deadlines.follow(words, *keys)
+        held = [self._deadlines.hold(database, words) for words in change.commands]
+        spans_databases = any(key[0] != database for key in change.written)
+        if spans_databases:
+            self._flush()
+        self._enqueue(database, change._replace(commands=held))
+        if spans_databases or self._queued >= BATCH_CHANGES or self._queued_bytes >= BATCH_BYTES:
+            self._flush()
+
+    def _apart_from_foreign_keys(self, database: int, change: Change) -> Change:
+        """Deletes the foreign keys that a change writes, and refuses one that reads others."""
+        for key in change.written:
+            if key in self._foreign:
+                self._foreign.discard(key)
+                self._enqueue(key[0], Change([[b"DEL", key[1]]], [key], []))
+        has_pattern = any(w[0] == b"SORT" and b"*" in b"".join(w[2:]) for w in change.commands)
+        if any(key in self._foreign for key in change.read) or (
+            has_pattern and self._foreign.has_any_of([database])
+        ):
+            return Change([], change.written, change.read, _MEETS_FOREIGN_KEY)
+        return change
+
+    def _enqueue(self, database: int, change: Change) -> None:
+        self._queues.setdefault(database, []).append(change)
+        self._queued += 1
+        self._queued_bytes += sum(map(size_of, change.commands))
+
+    def _flush(self) -> None:
+        queues, self._queues = self._queues, {}
+        self._queued = self._queued_bytes = 0
+        for database, changes in queues.items():
+            commands = [words for change in changes for words in change.commands]
+            replies = iter(self._target.write(database, commands) if commands else [])
+            for change in changes:
+                refusals = [_refusal(words, next(replies)) for words in change.commands]
+                self._losses.follow(change, next(filter(None, refusals), None))
+
+    def field_deadlines(self, key: Key, fields: Words) -> list[int | None]:
+        """Returns the true deadlines. Only the cluster knows which fields still have one."""
+        self._flush()
+        if key[0] >= DATABASES or key in self._foreign:
+            return [None] * len(fields)
+        found: list[int | None] = []
+        for start in range(0, len(fields), PART_MEMBERS):
+            part = fields[start : start + PART_MEMBERS]
+            question = [b"HPEXPIRETIME", key[1], b"FIELDS", b"%d" % len(part), *part]
+            (reply,) = self._target.read(key[0], [question])
+            check_fatal(reply)
+            dates = reply if isinstance(reply, list) else [-1] * len(part)
+            found += [
+                self._deadlines.of(key, field) if date > 0 else None
+                for field, date in zip(part, dates, strict=True)
+            ]
+        return found
+
+    def clear(self, databases: list[int] | None) -> None:
+        """Removes what the files have written to some databases, or to all."""
+        self._flush()
+        for database in range(DATABASES) if databases is None else databases:
+            if self._foreign.has_any_of([database]):
+                for names in scan(self._target, database):
+                    self._delete([(database, name) for name in names])
+            elif database < DATABASES:
+                self._execute(database, [b"FLUSHDB"])
+        self._losses.table.clear(databases)
+        self._deadlines.table.clear(databases)
+
+    def swap(self, one: int, other: int) -> None:
+        self._flush()
+        if max(one, other) < DATABASES:
+            self._execute(0, [b"SWAPDB", b"%d" % one, b"%d" % other])
+        self._losses.table.swap(one, other)
+        self._deadlines.table.swap(one, other)
+
+    def finish(self, omissions: Omissions) -> None:
+        """Removes and names the lost keys, and writes the true deadlines."""
+        self._flush()
+        lost = (key for key, _ in self._losses if key[0] < DATABASES)
+        while keys := list(islice(lost, BATCH_CHANGES)):
+            self._delete(keys)
+        self._deadlines.release()
+        for key, reason in self._losses:
+            omissions.omit(named(key), reason)
+
+    def _delete(self, keys: list[Key]) -> None:
+        own = sorted(key for key in keys if key not in self._foreign)
+        for database, group in groupby(own, key=lambda key: key[0]):
+            for reply in self._target.write(database, [[b"DEL", name] for _, name in group]):
+                check_fatal(reply)
+
+    def _execute(self, database: int, words: Words) -> None:
+        (reply,) = self._target.write(database, [words])
+        if isinstance(reply, Exception):
+            raise ImportFailedError(f"the cluster refuses {words[0].decode()}: {reply}")
+
+
+def _refusal(words: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
+    check_fatal(reply)
+    if isinstance(reply, Exception):
+        return str(reply)
+    if reply == 0 and words[0] in ANSWER_ONE and words[0] != b"PEXPIREAT":
+        return f"its {words[0].decode()} has no effect, though it had one in the source"
+    return None

@@ -1,0 +1,55 @@
+"""Compares the cluster's date and clocks with other clocks, because deadlines arrive as dates."""
+
+from collections.abc import Callable
+
+from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.runtime.clock import wall_clock_ms
+from quorate.tools.importing.deadlines import HOLD_MS
+from quorate.tools.importing.reports import Console, ImportFailedError
+from quorate.tools.importing.source import Source
+from quorate.tools.importing.target import Target
+
+MAX_CLOCK_DIFFERENCE_MS = 1000
+MAX_DATE_ERROR_MS = HOLD_MS // 2
+"""Well within the time for which an import keeps keys from expiring."""
+
+
+def _ahead_of_nodes_ms(target: Target, read_clock: Callable[[], int | None]) -> int:
+    """Returns by how much a clock is certainly ahead of the nodes; negative if it is behind."""
+    before_ms, clock_ms = target.time_ms(), read_clock()
+    if clock_ms is None:
+        return 0
+    return max(clock_ms - target.time_ms(), 0) + min(clock_ms - before_ms, 0)
+
+
+def check_date(target: Target, console: Console) -> None:
+    """Refuses a cluster if its date is far from the clocks of its nodes, and warns of less."""
+    ahead_ms = _ahead_of_nodes_ms(target, target.date_ms)
+    text = (
+        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of its nodes, so "
+        f"imported keys expire that much too {'early' if ahead_ms > 0 else 'late'}: run `quorate "
+        "date`, which says how to correct it"
+    )
+    if abs(ahead_ms) > MAX_DATE_ERROR_MS:
+        raise ImportFailedError(text)
+    if abs(ahead_ms) > TOLERANCE_MS:
+        console.warn(text)
+
+
+def warn_if_own_clock_differs(target: Target, console: Console) -> None:
+    """For files, which have no clock to compare with."""
+    if abs(ahead_ms := -_ahead_of_nodes_ms(target, wall_clock_ms)) > TOLERANCE_MS:
+        console.warn(
+            f"the clocks of the nodes are {describe_difference(ahead_ms)} this machine's clock. If "
+            f"they are wrong, keys expire that much too {'early' if ahead_ms > 0 else 'late'}"
+        )
+
+
+def warn_if_clocks_differ(source: Source, target: Target, console: Console) -> None:
+    ahead_ms = _ahead_of_nodes_ms(target, lambda: source.position().time_ms)
+    if abs(ahead_ms) > MAX_CLOCK_DIFFERENCE_MS:
+        when = "later" if ahead_ms > 0 else "earlier"
+        console.warn(
+            f"the clocks of the source and the cluster differ by {abs(ahead_ms) / 1000:.1f} s. "
+            f"Deadlines are dates, so keys expire that much {when}"
+        )

@@ -1,0 +1,234 @@
+"""Compares all keys of the source and the cluster: types, values and deadlines.
+
+Both sides are read by the same commands, in pages, and each key is reduced to a fingerprint. Keys
+and fields go on expiring meanwhile. So a key that differs is read again, and then without what
+expires before both sides have been read.
+"""
+
+import hashlib
+import time
+from collections.abc import Callable, Generator, Iterator
+from typing import Any, NamedTuple
+
+from quorate.kv.data.keyspace import DATABASES
+from quorate.tools.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
+from quorate.tools.importing.ledger import KeySet
+from quorate.tools.importing.reports import Console, ImportFailedError, counted
+from quorate.tools.importing.source import Source
+from quorate.tools.importing.target import Target
+from quorate.transfer.loading import Words
+from quorate.transfer.translation import Key
+
+PAGE_KEYS = 250
+PAGE_MEMBERS = 100
+"""Of the first page of a collection; a longer one goes on alone, with pages ten times as long."""
+PAGE_BYTES = 64 * 1024
+REREADS = 3
+_EXPIRY_MARGIN_MS = 200
+_OLD_PRECISION_MS = 1000
+"""Before release 7, Redis tells only the time that a key has left."""
+
+_Side = Source | Target
+_Reading = Generator[Words, Any, int]
+"""Yields commands, is sent their replies, and returns the sum of the hashes of what it has read."""
+
+
+class _Fingerprint(NamedTuple):
+    kind: bytes = b"none"
+    value: int = 0
+    deadline_ms: int = -2
+
+
+def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
+    """Yields the names of all keys, in pages."""
+    cursor = b"0"
+    while True:
+        ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
+        if names:
+            yield names
+        if cursor == b"0":
+            return
+
+
+def note_keys(target: Target, keys: KeySet, console: Console) -> None:
+    """Adds all keys of the cluster to a set."""
+    for database in range(DATABASES):
+        for names in scan(target, database):
+            for name in names:
+                keys.add((database, name))
+            console.show_progress("listing the keys of the cluster")
+
+
+def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
+    replies = side.read(database, commands)
+    for words, reply in zip(commands, replies, strict=True):
+        # WRONGTYPE shows that a writer has replaced the key; the switch notices that.
+        if isinstance(reply, Exception) and not str(reply).startswith("WRONGTYPE"):
+            whose = "source" if isinstance(side, Source) else "cluster"
+            raise ImportFailedError(f"the {whose} refuses {words[0].decode()}: {reply}")
+    return replies
+
+
+class Comparison:
+    """One pass over both sides.
+
+    Args:
+        source: the Redis.
+        target: the cluster.
+        is_left_out: whether a key is not compared.
+        console: for progress.
+
+    Attributes:
+        keys: how many of the source were compared.
+    """
+
+    def __init__(
+        self, source: Source, target: Target, is_left_out: Callable[[Key], bool], console: Console
+    ) -> None:
+        self.keys = 0
+        self._source = source
+        self._target = target
+        self._is_left_out = is_left_out
+        self._console = console
+
+    def differences(self) -> Iterator[tuple[Key, str]]:
+        """Yields each key that differs, and in what."""
+        for database in range(DATABASES):
+            has_database = self._source.has_database(database)
+            if has_database:
+                for names in self._pages(self._source, database):
+                    self.keys += len(names)
+                    yield from self._confirmed(database, names)
+            for names in self._pages(self._target, database):
+                if not has_database:
+                    yield from (((database, name), "only the cluster has it") for name in names)
+                    continue
+                found = _read(self._source, database, [[b"EXISTS", name] for name in names])
+                surplus = [name for name, exists in zip(names, found, strict=True) if not exists]
+                yield from self._confirmed(database, surplus)
+
+    def _pages(self, side: _Side, database: int) -> Iterator[list[bytes]]:
+        for page in scan(side, database):
+            self._console.show_progress(f"comparing: {counted(self.keys, 'key')}")
+            if names := [name for name in page if not self._is_left_out((database, name))]:
+                yield names
+
+    def _confirmed(self, database: int, names: list[bytes]) -> Iterator[tuple[Key, str]]:
+        found: dict[bytes, str] = {}
+        cutoff_ms = 0
+        for _ in range(1 + REREADS):
+            if not names:
+                return
+            begun = time.monotonic()
+            ours = self._fingerprints(self._target, database, names, cutoff_ms)
+            theirs = self._fingerprints(self._source, database, names, cutoff_ms)
+            differences = zip(names, map(self._difference, theirs, ours), strict=True)
+            found = {name: difference for name, difference in differences if difference}
+            if names := list(found):
+                source_ms = self._source.position().time_ms
+                # A key that a clock far ahead has removed from the cluster is a difference.
+                ahead_ms = min(self._target.time_ms() - source_ms, MAX_CLOCK_DIFFERENCE_MS)
+                now_ms = source_ms + max(0, ahead_ms)
+                cutoff_ms = now_ms + _EXPIRY_MARGIN_MS + int(2000 * (time.monotonic() - begun))
+        for name, difference in found.items():
+            yield (database, name), difference
+
+    def _difference(self, theirs: _Fingerprint, ours: _Fingerprint) -> str:
+        if ours.kind != theirs.kind:
+            if b"none" in (ours.kind, theirs.kind):
+                return f"only the {'source' if ours.kind == b'none' else 'cluster'} has it"
+            return f"its type is {theirs.kind.decode()}, and {ours.kind.decode()} in the cluster"
+        if ours.value != theirs.value:
+            return "the values differ"
+        tolerance_ms = 0 if self._source.has_dates else _OLD_PRECISION_MS
+        is_equal = abs(ours.deadline_ms - theirs.deadline_ms) <= tolerance_ms
+        return "" if is_equal else "the deadlines differ"
+
+    def _fingerprints(
+        self, side: _Side, database: int, names: list[bytes], cutoff_ms: int
+    ) -> list[_Fingerprint]:
+        """Reads keys together; what expires before `cutoff_ms` counts as missing."""
+        has_dates = side is self._target or self._source.has_dates
+        start_ms = 0 if has_dates else self._source.position().time_ms
+        asked = (b"TYPE", b"PEXPIRETIME" if has_dates else b"PTTL")
+        heads = _read(side, database, [[command, name] for name in names for command in asked])
+        kinds, deadlines = heads[::2], [ms if ms < 0 else start_ms + ms for ms in heads[1::2]]
+        fields_cutoff_ms = cutoff_ms if self._source.has_field_deadlines else None
+        readings = [_reading(*each, fields_cutoff_ms) for each in zip(names, kinds, strict=True)]
+        return [
+            _Fingerprint(kind, value, ms) if value and not 0 <= ms <= cutoff_ms else _Fingerprint()
+            for kind, value, ms in zip(
+                kinds, _run(side, database, readings), deadlines, strict=True
+            )
+        ]
+
+
+def _run(side: _Side, database: int, readings: list[_Reading]) -> list[int]:
+    """Reads the first two pages of all keys together, and further ones alone."""
+    sums = [0] * len(readings)
+
+    def step(commands: dict[int, Words]) -> dict[int, Words]:
+        following = {}
+        replies = _read(side, database, list(commands.values())) if commands else []
+        for number, reply in zip(commands, replies, strict=True):
+            try:
+                if not isinstance(reply, Exception):
+                    following[number] = readings[number].send(reply)
+            except StopIteration as end:
+                sums[number] = end.value
+        return following
+
+    for number, words in step(step(dict(enumerate(map(next, readings))))).items():
+        alone = {number: words}
+        while alone:
+            alone = step(alone)
+    return sums
+
+
+def _hash(*parts: object) -> int:
+    return int.from_bytes(hashlib.blake2b(repr(parts).encode(), digest_size=16).digest())
+
+
+def _reading(name: bytes, kind: bytes, fields_cutoff_ms: int | None) -> _Reading:
+    if kind in {b"hash", b"set"}:
+        return _scanned(name, kind, fields_cutoff_ms)
+    if kind in {b"string", b"list", b"zset"}:
+        return _ranges(name, kind)
+    return _existence(name)
+
+
+def _existence(name: bytes) -> _Reading:
+    return int((yield [b"EXISTS", name]))
+
+
+def _ranges(name: bytes, kind: bytes) -> _Reading:
+    command = {b"string": b"GETRANGE", b"list": b"LRANGE", b"zset": b"ZRANGE"}[kind]
+    options = [b"WITHSCORES"] * (kind == b"zset")
+    first = PAGE_BYTES if kind == b"string" else PAGE_MEMBERS
+    total = start = 0
+    while True:
+        count = 10 * first if start > first else first
+        page = yield [command, name, b"%d" % start, b"%d" % (start + count - 1), *options]
+        if options:  # as numbers, because the digits may differ; adding 0 turns -0 into 0
+            page = list(zip(page[::2], [float(score) + 0 for score in page[1::2]], strict=True))
+        total += _hash(start, page)
+        if len(page) < count:
+            return total
+        start += count
+
+
+def _scanned(name: bytes, kind: bytes, cutoff_ms: int | None) -> _Reading:
+    command, total, cursor = b"SSCAN" if kind == b"set" else b"HSCAN", 0, b"0"
+    while True:
+        count = PAGE_MEMBERS if cursor == b"0" else 10 * PAGE_MEMBERS
+        cursor, page = yield [command, name, cursor, b"COUNT", b"%d" % count]
+        if kind == b"set":
+            total += sum(map(_hash, page))
+        elif page:
+            fields, deadlines = page[::2], [-1] * (len(page) // 2)
+            if cutoff_ms is not None:
+                deadlines = yield [b"HPEXPIRETIME", name, b"FIELDS", b"%d" % len(fields), *fields]
+            for field, value, ms in zip(fields, page[1::2], deadlines, strict=True):
+                total += _hash(field, value, ms) if ms == -1 or ms > (cutoff_ms or 0) else 0
+        if cursor == b"0":
+            return total

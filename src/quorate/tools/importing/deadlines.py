@@ -1,0 +1,189 @@
+"""Keeps keys and fields from expiring in the cluster before they expire in the source.
+
+A replica of Redis expires nothing: it waits for the `DEL` of its master. A cluster expires keys by
+its own clock, so a key could vanish while the command that extends it is still on its way.
+
+So a deadline within the next `HOLD_MS` is *held*: the cluster gets `HELD` in its place, and the
+true one is kept here. Later deadlines are written as they are, and are held when they come near.
+The switch then has to write only the deadlines of the next minutes, however many others there are.
+
+A row may outlive its deadline in the cluster, as when a list loses its last element. That does no
+harm: each new deadline passes through here, and rows are written back with `XX`.
+"""
+
+import sqlite3
+from collections.abc import Iterable
+from itertools import groupby
+
+from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
+from quorate.tools.importing.ledger import KeySet, Table
+from quorate.tools.importing.reports import Console, counted
+from quorate.tools.importing.target import Target, check_fatal
+from quorate.transfer.loading import Words
+from quorate.transfer.translation import Key
+
+HOLD_MS = 120_000
+HELD = b"%d" % LATEST_FIELD_DEADLINE_MS
+"""In the year 4199."""
+_STEPS = 24
+"""The span of held deadlines moves on after this part of its length. That is also the margin for
+clocks of nodes that differ."""
+_ROWS_PER_WRITE = 2048
+_OF_KEY = 0
+"""In the column of fields, which are bytes."""
+_EARLIEST_MS = -(2**63)
+
+
+class Deadlines:
+    """The true deadlines of what an import has written.
+
+    Args:
+        ledger: keeps them.
+        target: the cluster.
+        stale: gets the keys that may have expired too early, so that they are fetched anew.
+        console: for progress.
+        hold_ms: how far ahead deadlines are held.
+    """
+
+    def __init__(
+        self,
+        ledger: sqlite3.Connection,
+        target: Target,
+        stale: KeySet,
+        console: Console,
+        hold_ms: int = HOLD_MS,
+    ) -> None:
+        columns = "(db, name, field, ms, PRIMARY KEY (db, name, field)) WITHOUT ROWID"
+        self.table = Table(ledger, "deadlines", columns)
+        self.table.run("CREATE INDEX by_time ON {table} (ms)")
+        self._target = target
+        self._stale = stale
+        self._console = console
+        self._hold_ms = hold_ms
+        self._step_ms = hold_ms // _STEPS
+        self._is_released = False
+        self._held_before_ms = target.time_ms() + hold_ms
+
+    def hold(self, database: int, words: Words) -> Words:
+        """Notes what a translated command does to deadlines, and returns the command to send."""
+        match words:
+            case [b"SET", name, value, b"PXAT", deadline]:
+                return [b"SET", name, value, b"PXAT", self._note((database, name), deadline)]
+            case [b"PEXPIREAT", name, deadline]:
+                return [b"PEXPIREAT", name, self._note((database, name), deadline)]
+            case [b"HPEXPIREAT", name, deadline, *rest]:
+                return [
+                    b"HPEXPIREAT",
+                    name,
+                    self._note((database, name), deadline, rest[2:]),
+                    *rest,
+                ]
+        return words
+
+    def follow(self, words: Words, written: list[Key], read: list[Key]) -> None:
+        """Lets rows move with their keys, and drops those that a command has made useless."""
+        match words:
+            case [b"DEL" | b"UNLINK" | b"GETDEL" | b"MSET", *_] | [b"SET", _, _]:
+                for key in written:
+                    self.forget(key)
+            case [b"PERSIST", _]:
+                self._forget_fields(written[0], [_OF_KEY])
+            case [b"HDEL", _, *fields] | [b"HPERSIST", _, _, _, *fields]:
+                self._forget_fields(written[0], fields)
+            case [b"RENAME" | b"RENAMENX" | b"MOVE", *_] if written[0] != written[1]:
+                self._copy(written[0], written[1])
+                self.forget(written[0])
+            case [b"COPY", *_]:
+                self._copy(read[0], written[0])
+
+    def of(self, key: Key, field: bytes | None = None) -> int | None:
+        """Returns the last deadline that a key or a field has got."""
+        query = "SELECT ms FROM {table} WHERE db = ? AND name = ? AND field = ?"
+        row = self.table.run(query, *key, _OF_KEY if field is None else field).fetchone()
+        return None if row is None else int(row[0])
+
+    def has_field_before(self, key: Key, time_ms: int) -> bool:
+        """Whether a field has got a deadline up to this date."""
+        query = "SELECT 1 FROM {table} WHERE db = ? AND name = ? AND field != ? AND ms <= ?"
+        return self.table.run(query, *key, _OF_KEY, time_ms).fetchone() is not None
+
+    def forget(self, key: Key) -> None:
+        self.table.run("DELETE FROM {table} WHERE db = ? AND name = ?", *key)
+
+    def _forget_fields(self, key: Key, fields: Iterable[bytes | int]) -> None:
+        for field in fields:
+            self.table.run(
+                "DELETE FROM {table} WHERE db = ? AND name = ? AND field = ?", *key, field
+            )
+
+    def _copy(self, source: Key, destination: Key) -> None:
+        self.forget(destination)
+        self.table.run(
+            "INSERT INTO {table} SELECT ?, ?, field, ms FROM {table} WHERE db = ? AND name = ?",
+            *destination,
+            *source,
+        )
+
+    def _note(self, key: Key, deadline: bytes, fields: Iterable[bytes | int] = (_OF_KEY,)) -> bytes:
+        deadline_ms = int(deadline)
+        for field in fields:
+            self.table.run("REPLACE INTO {table} VALUES (?, ?, ?, ?)", *key, field, deadline_ms)
+        return HELD if deadline_ms < self._held_before_ms else deadline
+
+    # ------------------------------------------------------------------ as time passes
+
+    def advance(self) -> bool:
+        """Holds the deadlines that have come near. All commands of `hold` have to be executed.
+
+        Returns:
+            False if this comes too late, as after a suspended process. Then the commands since the
+            last call may have missed keys that had expired in the cluster.
+        """
+        begin_ms, now_ms = self._held_before_ms, self._target.time_ms()
+        if self._is_released or now_ms + self._hold_ms < begin_ms + self._step_ms:
+            return True
+        self._held_before_ms = now_ms + self._hold_ms
+        self._write(begin_ms, is_held=True)
+        return self._mark_expired(begin_ms)
+
+    def release(self) -> None:
+        """Gives the cluster the true deadlines. What has expired meanwhile vanishes."""
+        self._is_released = True
+        self._write(_EARLIEST_MS, is_held=False)
+
+    def hold_again(self) -> None:
+        """Takes `release` back, because the source has changed."""
+        self._is_released = False
+        self._held_before_ms = max(self._held_before_ms, self._target.time_ms() + self._hold_ms)
+        self._write(_EARLIEST_MS, is_held=True)
+        self._mark_expired(_EARLIEST_MS)
+
+    def _mark_expired(self, begin_ms: int) -> bool:
+        """Marks the keys with a deadline from then until now; returns whether then is ahead."""
+        end_ms = self._target.time_ms() + self._step_ms
+        query = "SELECT db, name FROM {table} WHERE ms BETWEEN ? AND ?"
+        for key in self.table.run(query, begin_ms, end_ms):
+            self._stale.add(key)
+        return end_ms < begin_ms
+
+    def _write(self, begin_ms: int, *, is_held: bool) -> None:
+        query = "SELECT db, name, field, ms FROM {table} WHERE ms >= ? AND ms < ? ORDER BY ms"
+        cursor, done = self.table.run(query, begin_ms, self._held_before_ms), 0
+        while rows := cursor.fetchmany(_ROWS_PER_WRITE):
+            rows.sort(key=lambda row: row[0])
+            for database, group in groupby(rows, key=lambda row: row[0]):
+                commands = [
+                    _change(name, field, HELD if is_held else b"%d" % max(1, deadline_ms))
+                    for _, name, field, deadline_ms in group
+                ]
+                for reply in self._target.write(database, commands):
+                    check_fatal(reply)  # WRONGTYPE only shows a row that has outlived its hash
+            done += len(rows)
+            if not is_held:
+                self._console.show_progress(f"writing {counted(done, 'deadline')}")
+
+
+def _change(name: bytes, field: bytes | int, deadline: bytes) -> Words:
+    if isinstance(field, bytes):
+        return [b"HPEXPIREAT", name, deadline, b"XX", b"FIELDS", b"1", field]
+    return [b"PEXPIREAT", name, deadline, b"XX"]

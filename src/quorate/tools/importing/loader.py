@@ -1,0 +1,172 @@
+"""Checks the records of a source, and writes them into the cluster."""
+
+from collections.abc import Callable, Iterable
+
+from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
+from quorate.kv.data.keyspace import DATABASES
+from quorate.tools.importing.reports import Console, Omissions, counted, named, quoted
+from quorate.tools.importing.sizes import Sizes
+from quorate.tools.importing.target import Target, check_fatal
+from quorate.transfer.loading import Words, commands_for, longest_member, obstacle_of
+from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
+from quorate.transfer.translation import Key, size_of
+
+BATCH_BYTES = 200 * 1024
+"""With one more record this is still one run of a session, as are `_BATCH_COMMANDS`."""
+RECORDS_PER_REPORT = 500
+_BATCH_COMMANDS = MAX_RUN_COMMANDS - 4
+_BYTES_PER_WORD = 12
+
+
+def check(records: Iterable[Record], target: Target, omissions: Omissions, console: Console) -> int:
+    """Reads a source to its end, and returns its number of keys. Writes nothing.
+
+    Raises:
+        ImportFailedError: a key cannot be imported, and may not be skipped.
+    """
+    keys = obstacles = 0
+    first: tuple[Key, str] | None = None
+    last: Key | None = None  # with an obstacle
+    with_longest_name = with_longest_member = (0, b"")
+    longest = b""
+    for number, record in enumerate(records):
+        if number % RECORDS_PER_REPORT == 0:
+            console.show_progress(f"checking: {counted(keys, 'key')}")
+        if not isinstance(record, KeyRecord):
+            continue
+        keys += record.is_first
+        key = record.database, record.key
+        if (obstacle := obstacle_of(record)) is not None:
+            obstacles += key != last
+            first, last = first or (key, obstacle), key
+            continue
+        if len(record.key) > len(with_longest_name[1]):
+            with_longest_name = key
+        if len(member := longest_member(record)) > len(longest):
+            with_longest_member, longest = key, member
+    if omissions.are_allowed:
+        return keys
+    if first is not None:
+        others = f", like {counted(obstacles - 1, 'other')}," if obstacles > 1 else ""
+        omissions.omit(f"{named(first[0])}{others}", first[1])
+    sizes = Sizes(target)
+    for key, member in ((with_longest_name, b""), (with_longest_member, longest)):
+        if (refusal := sizes.refusal(key[1], member)) is not None:
+            omissions.omit(named(key), refusal)
+    return keys
+
+
+def load_code(
+    record: LibraryRecord | ScriptRecord, target: Target, omissions: Omissions, *, replaces: bool
+) -> bytes | None:
+    """Loads a library or script; returns its name or SHA-1, or None if it was skipped."""
+    if isinstance(record, LibraryRecord):
+        kind, words = "library", [b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, record.code]
+    else:
+        kind, words = "script", [b"SCRIPT", b"LOAD", record.code]
+    had_written = target.has_written
+    (reply,) = target.write(0, [words])
+    if isinstance(reply, bytes):
+        return reply
+    target.has_written = had_written
+    check_fatal(reply)
+    first_line = record.code.partition(b"\n")[0]
+    omissions.omit(f"the {kind} that begins with {quoted(first_line)}", str(reply))
+    return None
+
+
+class Loader:
+    """Writes keys in batches. It fills one while the cluster executes the one before.
+
+    The target may be used for something else only after `flush`.
+
+    Args:
+        target: the cluster.
+        skip: is told once of each key that the cluster does not take, and why. If it returns, no
+            part of that key stays in the cluster.
+        prepare: returns what is sent in place of a command in a database.
+        may_exist: whether the cluster may have keys of the same names.
+    """
+
+    def __init__(
+        self,
+        target: Target,
+        skip: Callable[[Key, str], None],
+        prepare: Callable[[int, Words], Words] = lambda _database, words: words,
+        *,
+        may_exist: bool,
+    ) -> None:
+        self._target = target
+        self._skip = skip
+        self._prepare = prepare
+        self._may_exist = may_exist
+        self._key: Key = (0, b"")  # of the last record
+        self._is_skipped = False  # that key
+        self._batch: list[Words] = []
+        self._batch_bytes = 0
+        self._sent: tuple[int, list[Words]] | None = None
+
+    def add(self, record: KeyRecord) -> None:
+        if record.is_first:
+            self._begin((record.database, record.key))
+        if self._is_skipped:
+            return
+        if (obstacle := obstacle_of(record)) is None:
+            self._queue(commands_for(record, may_exist=self._may_exist))
+            return
+        if not record.is_first:
+            self.flush()
+            if self._is_skipped:  # the cluster has refused an earlier part
+                return
+            self.delete(self._key)
+        self._is_skipped = True
+        self._skip(self._key, obstacle)
+
+    def delete(self, key: Key) -> None:
+        if key[0] < DATABASES:
+            self._begin(key)
+            self._queue([[b"DEL", key[1]]])
+
+    def _begin(self, key: Key) -> None:
+        if key[0] != self._key[0]:
+            self._send()
+        self._key, self._is_skipped = key, False
+
+    def _queue(self, commands: list[Words]) -> None:
+        for words in commands:
+            self._batch.append(self._prepare(self._key[0], words))
+            self._batch_bytes += size_of(words) + _BYTES_PER_WORD * len(words)
+        if len(self._batch) >= _BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
+            self._send()
+
+    def flush(self) -> None:
+        """Returns when the cluster has all records."""
+        self._send()
+        self._settle()
+
+    def _send(self) -> None:
+        self._settle()
+        if self._batch:
+            self._target.begin_write(self._key[0], self._batch)
+            self._sent = self._key[0], self._batch
+        self._batch, self._batch_bytes = [], 0
+
+    def _settle(self) -> None:
+        """Waits for the last batch, and removes the keys of which a part was refused."""
+        if self._sent is None:
+            return
+        (database, commands), self._sent = self._sent, None
+        refused: dict[bytes, str] = {}
+        for words, reply in zip(commands, self._target.await_replies(), strict=True):
+            if isinstance(reply, Exception):
+                check_fatal(reply)
+                if words[0] != b"DEL":  # the cluster has no key with a name that it refuses
+                    refused.setdefault(words[1], str(reply))
+        if not refused:
+            return
+        if database == self._key[0]:
+            self._batch = [words for words in self._batch if words[1] not in refused]
+            self._is_skipped |= self._key[1] in refused
+        self._target.write(database, [[b"DEL", name] for name in refused])
+        for name, reason in refused.items():
+            self._skip((database, name), reason)

@@ -1,0 +1,244 @@
+"""Repeats the changes of a source in the cluster, and notes each key for which that fails.
+
+The cluster has the source's value of every key, but for four sets:
+
+* *stale* keys: a command could not be repeated. They are fetched anew.
+* *skipped* keys: the cluster cannot take them.
+* *foreign* keys: the cluster had them before, and the source has not.
+* *hidden* keys: the source has them, but would not give them out, because they had expired. If it
+  is a replica, its master may have extended them in time.
+
+A command that touches any of them is not repeated, and the keys that it writes become stale.
+"""
+
+import sqlite3
+from typing import Any, NamedTuple
+
+from quorate.client.core.pipelines.sender import counted
+from quorate.kv.data.keyspace import DATABASES
+from quorate.protocol.doubles import parse_double
+from quorate.tools.importing.deadlines import Deadlines
+from quorate.tools.importing.ledger import KeySet
+from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, quoted
+from quorate.tools.importing.source import Source
+from quorate.tools.importing.target import Target, check_fatal
+from quorate.transfer import translation
+from quorate.transfer.loading import Words
+from quorate.transfer.replication import Step
+from quorate.transfer.translation import Key
+
+
+class _Change(NamedTuple):
+    words: Words
+    written: list[Key]
+    read: list[Key]
+
+
+class Mirror:
+    """Applies steps. The order holds within each database, and for commands on several.
+
+    Attributes:
+        stale: see above, as for `skipped`, `foreign` and `hidden`.
+        deadlines: of all keys.
+        are_libraries_stale: whether the source has changed its libraries.
+        writes: how many commands came from clients of the source, and not from its expiry.
+        bitfields: how many of them were `BITFIELD`.
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        target: Target,
+        ledger: sqlite3.Connection,
+        omissions: Omissions,
+        console: Console,
+    ) -> None:
+        self.stale = KeySet(ledger, "stale")
+        self.skipped = KeySet(ledger, "skipped")
+        self.foreign = KeySet(ledger, "foreign_keys")
+        self.hidden = KeySet(ledger, "hidden")
+        self.deadlines = Deadlines(ledger, target, self.stale, console)
+        self.are_libraries_stale = False
+        self.writes = self.bitfields = 0
+        self._source = source
+        self._target = target
+        self._omissions = omissions
+        self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
+        self._expiring_hash: Key | None = None
+        self._queues: dict[int, list[list[_Change]]] = {}
+        """By database; each inner list takes effect at one instant."""
+
+    def apply(self, steps: list[Step], source_time_ms: int) -> None:
+        """Executes steps that the source has made before this date."""
+        for step in steps:
+            together: list[_Change] = []
+            last = 0
+            for database, words in step.commands:
+                if database != last or words[0] in translation.ON_DATABASES:
+                    self._enqueue(last, together)
+                    together, last = [], database
+                changes = self._changes_of(database, words, source_time_ms)
+                if changes and any(key[0] != database for key in changes[0].written):
+                    self._enqueue(database, together)
+                    together = []
+                    self._flush()
+                    self._enqueue(database, changes)
+                    self._flush()
+                else:
+                    together += changes
+            self._enqueue(last, together)
+        self._flush()
+
+    def _enqueue(self, database: int, together: list[_Change]) -> None:
+        if together:
+            self._queues.setdefault(database, []).append(together)
+
+    def _changes_of(self, database: int, words: Words, source_time_ms: int) -> list[_Change]:
+        name = words[0]
+        if name in translation.WITHOUT_EFFECT:
+            return []
+        self.writes += self.is_write(database, words, source_time_ms)
+        self.bitfields += name == b"BITFIELD"
+        if name in translation.ON_DATABASES:
+            self._change_databases(database, words)
+            return []
+        if name == b"FUNCTION":
+            self.are_libraries_stale = True
+            return []
+        if self._deletes_hidden(database, words):
+            self.hidden.discard((database, words[1]))
+            return []
+        written, read = translation.keys_of(database, words) or (
+            self._ask_keys(database, words),
+            [],
+        )
+        commands = translation.translate(words)
+        if (
+            commands is None
+            or self._is_unequal(written + read)
+            or self._is_unsure(database, words, source_time_ms)
+        ):
+            self._mark_stale(written)
+            return []
+        self.deadlines.follow(commands[0], written, read)
+        return [_Change(self.deadlines.hold(database, each), written, read) for each in commands]
+
+    def is_write(self, database: int, words: Words, source_time_ms: int) -> bool:
+        """Whether a command changes data, and is not the expiry of a key or of fields."""
+        expiring_hash, self._expiring_hash = self._expiring_hash, None
+        if self._deletes_hidden(database, words):
+            return False
+        match words:
+            case [b"DEL" | b"UNLINK", name] if (database, name) == expiring_hash:
+                return False  # Valkey sends it when the last field has expired
+            case [b"DEL" | b"UNLINK", name]:
+                deadlines = [self.deadlines.of((database, name))]
+            case [b"HDEL", name, *fields]:
+                self._expiring_hash = database, name
+                deadlines = [self.deadlines.of((database, name), field) for field in fields]
+            case _:
+                return words[0] not in translation.WITHOUT_EFFECT
+        return any(each is None or each > source_time_ms for each in deadlines)
+
+    def _deletes_hidden(self, database: int, words: Words) -> bool:
+        is_deletion = words[0] in {b"DEL", b"UNLINK"} and len(words) == 2
+        return is_deletion and (database, words[1]) in self.hidden
+
+    def _is_unsure(self, database: int, words: Words, source_time_ms: int) -> bool:
+        """Whether the command does not tell its effect on a field with a deadline.
+
+        Redis 7.4 sends `HINCRBYFLOAT` as `HSET`, although only the second removes a deadline. And
+        a source may take an expired field for missing before it has sent its `HDEL`. It then still
+        sends a command that names this field, if the command has changed another one.
+        """
+        match words:
+            case [b"HSET", name, field, value] if parse_double(value) is not None:
+                return self.deadlines.of((database, name), field) is not None
+            case [b"HINCRBY", name, field, _]:
+                return self.deadlines.of((database, name), field) is not None
+            case [b"HPERSIST", name, _, _, *fields] | [b"HPEXPIREAT", name, _, _, _, *fields]:
+                deadlines = [self.deadlines.of((database, name), field) for field in fields]
+                return len(fields) > 1 and any(
+                    each is not None and each <= source_time_ms for each in deadlines
+                )
+            case [b"COPY", name, *_]:  # Valkey leaves expired fields out
+                return self.deadlines.has_field_before((database, name), source_time_ms)
+        return False
+
+    def _is_unequal(self, keys: list[Key]) -> bool:
+        return any(key[0] >= DATABASES for key in keys) or any(
+            key in each for each in self._sets if each for key in keys
+        )
+
+    def _mark_stale(self, keys: list[Key]) -> None:
+        for key in keys:
+            self.stale.add(key)
+
+    def _ask_keys(self, database: int, words: Words) -> list[Key]:
+        if words[0] in translation.SCRIPTS:
+            raise ImportFailedError(
+                "the source sends scripts instead of what they write, and a script may write any "
+                "key: run `CONFIG SET lua-replicate-commands yes` there, or upgrade it to Redis 7"
+            )
+        keys = self._source.keys_of(database, words)
+        if not keys:
+            self._omissions.omit(f"the command {quoted(words[0])}", "Quorate does not have it")
+        return keys
+
+    def _change_databases(self, database: int, words: Words) -> None:
+        name, is_swap = words[0], words[0] == b"SWAPDB"
+        numbers = None if name == b"FLUSHALL" else [*map(int, words[1:])] if is_swap else [database]
+        if self.foreign.has_any_of(numbers):
+            raise ImportFailedError(
+                f"the source has executed {name.decode()}, which would also hit keys that the "
+                "cluster had before: import into an empty cluster"
+            )
+        self._flush()
+        exists = [number < DATABASES for number in numbers or [0]]
+        if all(exists):
+            (reply,) = self._target.write(
+                database if name == b"FLUSHDB" else 0, [words if is_swap else [name]]
+            )
+            if isinstance(reply, Exception):
+                raise ImportFailedError(f"the cluster refuses {name.decode()}: {reply}")
+        elif is_swap and (obstacle := translation.check_swap(int(words[1]), int(words[2]))):
+            raise ImportFailedError(f"{obstacle}: import while it does not do that")
+        for table in (self.stale, self.skipped, self.hidden, self.deadlines.table):
+            if is_swap:
+                table.swap(int(words[1]), int(words[2]))
+            else:
+                table.clear(numbers)
+
+    # ------------------------------------------------------------------ sending
+
+    def _flush(self) -> None:
+        queues, self._queues = self._queues, {}
+        for database, queue in queues.items():
+            replies = self._target.write(database, [_request(together) for together in queue])
+            for together, reply in zip(queue, replies, strict=True):
+                for change, result in zip(together, _results(together, reply), strict=True):
+                    # When it was queued, the failure of an earlier command was not known yet.
+                    if _has_failed(change, result) or self._is_unequal(
+                        change.written + change.read
+                    ):
+                        self._mark_stale(change.written)
+        if not self.deadlines.advance():
+            for queue in queues.values():
+                self._mark_stale([key for each in queue for one in each for key in one.written])
+
+
+def _request(together: list[_Change]) -> Words:
+    if len(together) == 1:
+        return together[0].words
+    return [b"QUORATE.EXEC", b"0", *counted([change.words for change in together])]
+
+
+def _results(together: list[_Change], reply: Any) -> list[Any]:  # noqa: ANN401 - a reply
+    return reply if len(together) > 1 and isinstance(reply, list) else [reply] * len(together)
+
+
+def _has_failed(change: _Change, result: object) -> bool:
+    check_fatal(result)
+    return isinstance(result, Exception) or (
+        result == 0 and change.words[0] in translation.ANSWER_ONE
+    )

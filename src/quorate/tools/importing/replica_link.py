@@ -1,0 +1,239 @@
+"""The connection on which the import is a replica of a Redis (`replication.c` of Redis).
+
+Redis drops a replica that reads slowly or does not acknowledge. So the snapshot goes into a file as
+fast as it comes, and then a thread moves the changes into a spool.
+
+No `REPLCONF listening-port` is sent. The source then lists this replica with the port 0, which
+Sentinel cannot reach, and so never promotes.
+
+`FAILOVER` looks at no port: it hands over to the first replica with an acknowledged offset equal to
+that of the source. So the link acknowledges an offset within a command, which the source never
+has. `WAIT` is not affected, because it sends a further command to ask for acknowledgements.
+"""
+
+import re
+import threading
+import time
+from typing import IO
+
+from quorate.client.connection.access import Access
+from quorate.tools.importing.connection import Connection, is_refusal, reason_of
+from quorate.tools.importing.reports import Console, ImportFailedError
+from quorate.tools.importing.source import MAX_OUTAGE_S, RETRY_PAUSE_S, SILENCE_S, source_lost
+from quorate.tools.importing.spool import Spool, spool_is_full
+from quorate.tools.importing.watch import SourceWatch
+
+ACK_INTERVAL_S = 1.0
+MAX_LINE_BYTES = 4096
+_POLL_S = 0.02
+_GREETING = [
+    [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
+    [
+        b"REPLCONF",
+        b"version",
+        b"9.0.0",
+    ],  # else Valkey sends no deadlines of fields; Redis refuses it
+]
+_FULL_RESYNC = re.compile(rb"\+FULLRESYNC (\w+) (\d+)")
+_SNAPSHOT_HEAD = re.compile(rb"\$(?:EOF:(?P<mark>.{40})|(?P<length>\d+))")
+_TEMPORARY_REFUSALS = (b"-LOADING", b"-NOMASTERLINK", b"-BUSY")
+
+
+class ReplicaLink:
+    """Receives a snapshot, and then the changes.
+
+    Args:
+        address: of the source.
+        access: to the source.
+        spool: gets the changes.
+        watch: tells when the source shuts down.
+        offset: of the source before the link is made.
+
+    Attributes:
+        history: the replication id of the source.
+        acknowledged: the offset up to which the cluster has everything. `WAIT` counts on it.
+    """
+
+    def __init__(
+        self, address: str, access: Access, spool: Spool, watch: SourceWatch, offset: int
+    ) -> None:
+        self.history = b"?"
+        self.acknowledged = 0
+        self._address = address
+        self._access = access
+        self._spool = spool
+        self._watch = watch
+        # Redis takes a new replica for one at the offset 0, where a new source stands too.
+        self._least_acknowledged = 1 if offset == 0 else 0
+        self._connection: Connection | None = None
+        self._buffer = b""
+        self._received = 0  # the offset of the last byte in the spool
+        self._failure: ImportFailedError | OSError | None = None
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="replica", daemon=True)
+
+    def close(self) -> None:
+        self._closing.set()
+        if self._thread.is_alive():
+            self._thread.join(ACK_INTERVAL_S)  # longer only while it connects
+        elif self._connection is not None:
+            self._connection.close()
+
+    def check(self) -> None:
+        """Raises the error that has ended the stream of changes."""
+        if self._failure is not None:
+            raise self._failure
+        self._watch.check()
+
+    def _acknowledgement(self) -> list[bytes]:
+        return [b"REPLCONF", b"ACK", b"%d" % max(self._least_acknowledged, self.acknowledged - 1)]
+
+    def _receive(self) -> bytes:
+        """Returns the next bytes before the stream of changes."""
+        assert self._connection is not None
+        if self._watch.is_shutting_down:
+            raise ConnectionError("it is shutting down")
+        return self._connection.receive()
+
+    # ------------------------------------------------------------------ the snapshot
+
+    def synchronize(self, file: IO[bytes], limit: int, console: Console) -> int:
+        """Writes a snapshot of up to `limit` bytes, starts the thread, and returns the offset."""
+        try:
+            reply = self._request(b"-1", console)
+            if (begun := _FULL_RESYNC.fullmatch(reply)) is None:
+                raise ImportFailedError(
+                    f"the source refuses PSYNC ({_text(reply)}). If it is a managed service or a "
+                    "proxy, import an .rdb file of it; else let the user run +psync and +replconf"
+                )
+            self.history, self._received = begun[1], int(begun[2])
+            line = self._line(console)
+        except OSError as error:
+            raise source_lost(self._address, error) from None
+        if (head := _SNAPSHOT_HEAD.fullmatch(line)) is None:
+            raise ImportFailedError(f"the source sends no snapshot ({_text(line)}): see its log")
+        self._copy_snapshot(head["mark"], int(head["length"] or 0), file, limit, console)
+        offset = self._received
+        self._thread.start()
+        return offset
+
+    def _copy_snapshot(
+        self, mark: bytes | None, length: int, file: IO[bytes], limit: int, console: Console
+    ) -> None:
+        assert self._connection is not None
+        size = 0
+        while True:
+            data = self._buffer
+            if mark is None:
+                end = min(len(data), length - size)
+                is_complete = size + end == length
+            elif is_complete := mark in data:
+                end = data.index(mark)
+            else:
+                end = max(0, len(data) - len(mark))  # the rest may be the beginning of the mark
+            size += end
+            if max(size, length) > limit:
+                raise spool_is_full(limit)
+            file.write(data[:end])
+            if is_complete:
+                self._buffer = data[end + len(mark or b"") :]
+                return
+            console.show_progress(f"receiving the snapshot: {size / 2**20:,.1f} MiB")
+            try:
+                self._buffer = data[end:] + self._receive()
+            except OSError as error:
+                raise source_lost(self._address, error) from None
+
+    def _request(self, offset: bytes, console: Console | None = None) -> bytes:
+        """Connects, and returns the reply to `PSYNC`."""
+        if self._connection is not None:
+            self._connection.close()
+        self._connection, self._buffer = Connection(self._address, self._access, SILENCE_S), b""
+        self._connection.call(_GREETING)
+        early = [self._acknowledgement()] * self._least_acknowledged
+        self._connection.send([[b"PSYNC", self.history, offset], *early])
+        return self._line(console)
+
+    def _line(self, console: Console | None) -> bytes:
+        """Returns the next line. While it prepares a snapshot, Redis sends empty ones."""
+        assert self._connection is not None
+        while True:
+            line, is_complete, rest = self._buffer.lstrip(b"\n").partition(b"\r\n")
+            if is_complete or len(line) > MAX_LINE_BYTES:
+                self._buffer = rest
+                return line[:MAX_LINE_BYTES]
+            if console is not None:
+                console.show_progress("waiting for the source to make a snapshot")
+            self._buffer = line + self._receive()
+
+    # ------------------------------------------------------------------ the thread
+
+    def _run(self) -> None:
+        try:
+            while not self._closing.is_set():
+                self._receive_changes()
+                assert self._connection is not None
+                self._connection.close()
+                self._resume()
+        except (ImportFailedError, OSError) as failure:
+            self._failure = failure
+        finally:
+            assert self._connection is not None
+            self._connection.close()
+
+    def _receive_changes(self) -> None:
+        """Returns when the connection is lost, or the source waits for it to shut down."""
+        assert self._connection is not None
+        connection, data = self._connection, self._buffer
+        connection.set_timeout(_POLL_S)
+        told, told_at, heard_at = -1, 0.0, time.monotonic()
+        while not self._closing.is_set():
+            now = time.monotonic()
+            if data:
+                self._spool.write(data)
+                self._received, heard_at = self._received + len(data), now
+            elif now - heard_at > SILENCE_S or self._watch.is_shutting_down:
+                return
+            try:
+                # Each progress is told at once, which also answers `REPLCONF GETACK`. Before the
+                # first changes, Redis may wait for an acknowledgement after the end of its child.
+                if told != self.acknowledged or now - told_at >= ACK_INTERVAL_S:
+                    told, told_at = self.acknowledged, now
+                    connection.send([self._acknowledgement()])
+                data = connection.receive()
+            except TimeoutError:
+                data = b""
+            except OSError:
+                return
+
+    def _resume(self) -> None:
+        """Asks for the changes behind the last byte that has arrived."""
+        give_up_at = time.monotonic() + MAX_OUTAGE_S
+        while not self._closing.is_set():
+            if self._watch.is_shutting_down:
+                self._closing.wait(RETRY_PAUSE_S)
+                continue
+            try:
+                reply = self._request(b"%d" % (self._received + 1))
+            except OSError as error:
+                if is_refusal(error):
+                    raise source_lost(self._address, error) from None
+                trouble = reason_of(error)
+            else:
+                if reply.startswith(b"+CONTINUE"):
+                    self.history = reply.partition(b" ")[2] or self.history
+                    return
+                if not reply.startswith(_TEMPORARY_REFUSALS):
+                    raise ImportFailedError(
+                        "the connection to the source was lost, and it does not send the changes "
+                        f"since then ({_text(reply.partition(b' ')[0])}). If it was not restarted, "
+                        "raise its repl-backlog-size"
+                    )
+                trouble = _text(reply)
+            if time.monotonic() > give_up_at:
+                raise source_lost(self._address, ConnectionError(trouble))
+            self._closing.wait(RETRY_PAUSE_S)
+
+
+def _text(reply: bytes) -> str:
+    return repr(reply.lstrip(b"+-")[:200].decode(errors="replace").strip())[1:-1]

@@ -1,0 +1,190 @@
+"""The cluster that an import writes: each command once and in order, whichever node fails."""
+
+import random
+import time
+from collections.abc import Generator, Sequence
+from typing import Any
+
+from quorate.client.connection.access import Access
+from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError
+from quorate.client.core.pipelines.failover import NoRouteError, Route
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.runs import next_run
+from quorate.client.core.pipelines.sender import Courier
+from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult, Steps, Words
+from quorate.kv.data.keyspace import DATABASES
+from quorate.runtime.clock import monotonic_us
+from quorate.tools.importing.connection import Connection, is_refusal, reason_of
+from quorate.tools.importing.reports import ImportFailedError
+
+FIRST_CONTACT_US = 5_000_000
+MAX_OUTAGE_US = 60_000_000
+"""For how long no node may serve, once one has answered."""
+REPLY_TIMEOUT_S = 15.0
+
+_Call = Generator[None, None, list[Any]]
+"""Yields whenever it has sent something, and returns the replies."""
+
+
+class ClusterLostError(ImportFailedError):
+    """The cluster does not serve the import."""
+
+
+def check_fatal(reply: object) -> None:
+    """Ends the import at an error that does not concern one key alone."""
+    if not isinstance(reply, Exception):
+        return
+    if str(reply).startswith("OOM"):
+        raise ImportFailedError(
+            "the cluster has reached its maxmemory: raise it with `CONFIG SET maxmemory SIZE`"
+        )
+    if str(reply).startswith(("NOPERM", "NOAUTH")):
+        raise ClusterLostError(f"the cluster refuses: {reply}")
+
+
+def _as_ms(time_reply: list[bytes]) -> int:
+    seconds, microseconds = time_reply
+    return int(seconds) * 1000 + int(microseconds) // 1000
+
+
+class Target:
+    """A client with one call at a time. Its methods raise `ClusterLostError`.
+
+    Attributes:
+        has_written: whether the cluster may have changed.
+    """
+
+    def __init__(self, servers: Sequence[str], access: Access) -> None:
+        self.has_written = False
+        self._access = access
+        self._cluster = KnownCluster(tuple(servers))
+        self._pin = ClusterPin(follows=False)
+        self._connection: Connection | None = None
+        self._under_way: _Call | None = None
+        self._new_route(FIRST_CONTACT_US)
+
+    def _new_route(self, timeout_us: int) -> None:
+        rng = random.Random()
+        self._route = Route(self._cluster, timeout_us, rng, self._pin)
+        self._courier = Courier(self._cluster, self._route, rng)
+        self._database = 0
+
+    def connect(self) -> None:
+        """Finds a node, and gives up soon: the addresses may be wrong."""
+        self.read(0, [[b"PING"]])
+        self._new_route(MAX_OUTAGE_US)
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def abandon(self) -> None:
+        """Gives up a call that was interrupted. The next write fences it in the session."""
+        if self._under_way is not None:
+            self._under_way.close()
+            self._under_way = None
+        self.close()
+
+    def ask(self, database: int, *words: bytes) -> Any:  # noqa: ANN401 - a reply
+        """Returns the reply to a read that has no reason to fail."""
+        (reply,) = self.read(database, [list(words)])
+        if isinstance(reply, Exception):
+            raise ClusterLostError(f"the cluster refuses {words[0].decode()}: {reply}")
+        return reply
+
+    def count_keys(self) -> int:
+        return sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
+
+    def time_ms(self) -> int:
+        """Returns the time by the clocks of the nodes."""
+        return _as_ms(self.ask(self._database, b"TIME"))
+
+    def date_ms(self) -> int | None:
+        """Returns the date by which keys expire; None if the user may not run scripts.
+
+        The status of a node has it too, but needs the rights of an operator.
+        """
+        (reply,) = self.read(self._database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]])
+        return None if isinstance(reply, Exception) else _as_ms(reply)
+
+    def read(self, database: int, commands: list[Words]) -> list[Any]:
+        self._begin(self._steps(database, commands, is_write=False))
+        return self.await_replies()
+
+    def write(self, database: int, commands: list[Words]) -> list[Any]:
+        """Returns the replies. An error among them means that its command has changed nothing."""
+        self.begin_write(database, commands)
+        return self.await_replies()
+
+    def begin_write(self, database: int, commands: list[Words]) -> None:
+        """Sends commands, so that the caller can prepare the next ones until `await_replies`."""
+        self.has_written = True
+        self._begin(self._steps(database, commands, is_write=True))
+
+    def _begin(self, steps: Steps[list[Any]]) -> None:
+        assert self._under_way is None
+        self._route.begin(monotonic_us(), is_linked=self._connection is not None)
+        self._courier.begin()
+        call = self._drive(steps)
+        next(call)
+        self._under_way = call
+
+    def await_replies(self) -> list[Any]:
+        call, self._under_way = self._under_way, None
+        assert call is not None
+        self._route.begin(monotonic_us(), is_linked=True)  # the caller's time is no outage
+        try:
+            while True:
+                next(call)
+        except StopIteration as end:
+            replies: list[Any] = end.value
+            return replies
+
+    def _steps(self, database: int, commands: list[Words], *, is_write: bool) -> Steps[list[Any]]:
+        assert commands
+        if database != self._database:
+            select = [b"SELECT", b"%d" % database]
+            (reply,) = yield from self._courier.read([select])
+            if isinstance(reply, Exception):
+                raise ClusterLostError(f"the cluster refuses SELECT: {reply}")
+            self._route.settings["select"], self._database = select, database
+        send = self._courier.write if is_write else self._courier.read
+        replies: list[Any] = []
+        while len(replies) < len(commands):
+            replies += yield from send(next_run(commands, len(replies)))
+        return replies
+
+    def _drive(self, steps: Steps[list[Any]]) -> _Call:
+        try:
+            step = next(steps)
+            while True:
+                result = StepResult()
+                try:
+                    match step:
+                        case Connect(address):
+                            self.close()
+                            self._connection = Connection(address, self._access, REPLY_TIMEOUT_S)
+                        case Exchange(commands):
+                            assert self._connection is not None
+                            result.is_sent = True
+                            self._connection.send(commands)
+                            yield
+                            result.replies = self._connection.replies(len(commands))
+                        case Pause(duration_us):
+                            time.sleep(duration_us / 1e6)
+                except OSError as error:
+                    result.failure = ConnectionError(reason_of(error))
+                    result.is_refusal = is_refusal(error)
+                result.now = monotonic_us()
+                step = steps.send(result)
+        except StopIteration as end:
+            replies: list[Any] = end.value
+            return replies
+        except (NoRouteError, OutcomeUnknownError, ReplyLostError) as error:
+            self.close()
+            servers = ",".join(self._cluster.given)
+            raise ClusterLostError(f"cannot use the cluster at {servers}: {error}") from None
+        finally:
+            steps.close()  # returns the session

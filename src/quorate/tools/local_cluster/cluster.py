@@ -1,0 +1,356 @@
+"""Starts, stops and watches the processes of a cluster on this machine.
+
+For `quorate up`, the demo, tests and benchmarks. Each node is a `quorate serve` that ends with its
+parent: its standard input is a pipe, which the kernel closes however the parent ends. (Linux's
+`PR_SET_PDEATHSIG` would need code between fork and exec, and signals when the *thread* ends that
+started the child.)
+"""
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from types import TracebackType
+from typing import NamedTuple, Self
+
+import msgspec
+
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.connection.access import ANONYMOUS, Access, client_context, read_password
+from quorate.client.connection.ask import ask_statuses, leader_among
+from quorate.client.core.errors import UnavailableError
+from quorate.compilation import COMPILE_VARIABLE
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
+from quorate.runtime.files.system_errors import explained
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports, reserve
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.tools.local_cluster.cluster_file import (
+    ClusterFile,
+    LocalClusterError,
+    data_dir_of,
+    node_directory,
+)
+from quorate.tools.local_cluster.members import LocalNode
+
+# -P: modules in the working directory are not imported.
+QUORATE = (sys.executable, "-P", "-m", "quorate.cli")
+HTTP_PORT_DISTANCE = 2000
+"""A node's usual HTTP port is this much higher than its client port."""
+_LAST_SAFE_PORT = 32_767
+"""An outgoing connection could take a higher port before the node listens on it."""
+_STOP_TIMEOUT_S = 10.0
+_STATUS_TIMEOUT_S = 0.5
+_READ_TIMEOUT_S = 0.5
+_POLL_S = 0.05
+_TAIL_BYTES = 4096
+_SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
+
+
+class NodeExit(NamedTuple):
+    """A node whose process has ended by itself.
+
+    Attributes:
+        node: the node.
+        reason: the signal, or the exit status and the last line of its log.
+    """
+
+    node: NodeId
+    reason: str
+
+
+class LocalCluster:
+    """The nodes of a local cluster, as child processes.
+
+    Leaving the context stops all nodes. Use it in one thread only.
+
+    Args:
+        directory: of the cluster.
+        file: its `cluster.json`.
+        nodes: its present members, if they are not those of the file.
+        serve_options: further options of `quorate serve` for all nodes.
+        program: the program to run instead of the `quorate` command.
+        secure: whether to use TLS and a password, with files that are made in `tls_dir`.
+
+    Attributes:
+        members: all members, running or not.
+        tls_dir: the folder of a secure cluster, as `quorate cert cluster` makes it.
+        access: that of the administrator.
+        http_addresses: where the nodes serve HTTP; none before `add_http_ports`.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        file: ClusterFile,
+        *,
+        nodes: Sequence[LocalNode] = (),
+        serve_options: Sequence[str] = (),
+        program: Sequence[str] = QUORATE,
+        secure: bool = False,
+    ) -> None:
+        self.directory = directory
+        self._file = file
+        self.members = tuple(node.member for node in nodes) or file.members
+        self._data_dirs = {node.member.id: node.data_dir for node in nodes if node.data_dir}
+        self._program = tuple(program)
+        self._serve_options = tuple(serve_options)
+        self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
+        self.tls_dir = directory / "tls"
+        self.access = ANONYMOUS
+        self.http_addresses: dict[NodeId, str] = {}
+        if secure:
+            self._secure()
+
+    @classmethod
+    def create(
+        cls,
+        directory: Path,
+        *,
+        nodes: int = 3,
+        serve_options: Sequence[str] = (),
+        program: Sequence[str] = QUORATE,
+        secure: bool = False,
+    ) -> Self:
+        """Returns a new cluster on free ports, whose nodes do not run yet.
+
+        Raises:
+            LocalClusterError: the directory holds a cluster already, or cannot be written.
+        """
+        if ClusterFile.load(directory) is not None:
+            raise LocalClusterError(f"{directory} holds a cluster already")
+        ports = free_ports(2 * nodes)
+        file = ClusterFile.of_ports(ports[:nodes], ports[nodes:])
+        file.save(directory)
+        return cls(directory, file, serve_options=serve_options, program=program, secure=secure)
+
+    @property
+    def cluster_id(self) -> str:
+        return self._file.cluster_id
+
+    @property
+    def servers(self) -> list[str]:
+        """The client addresses of all nodes."""
+        return [member.client for member in self.members]
+
+    @property
+    def running(self) -> list[NodeId]:
+        """The nodes whose processes run."""
+        return [node for node, process in self._processes.items() if process.poll() is None]
+
+    def pid(self, node: NodeId) -> int:
+        """Returns the process id of a node."""
+        return self._processes[node].pid
+
+    def log_path(self, node: NodeId) -> Path:
+        """Returns the file with a node's log output."""
+        return node_directory(self.directory, node) / "log"
+
+    def data_dir(self, node: NodeId) -> Path:
+        """Returns a node's data directory."""
+        return self._data_dirs.get(node) or data_dir_of(self.directory, node)
+
+    def add_http_ports(self) -> None:
+        """Has each node serve HTTP from its next start: on its usual port, or a free one."""
+        own = {parse_address(a).port for m in self.members for a in (m.client, m.peer)}
+        for member in self.members:
+            port = parse_address(member.client).port + HTTP_PORT_DISTANCE
+            is_reserved = port <= _LAST_SAFE_PORT and reserve(port)
+            while not is_reserved or port in own:
+                (port,), is_reserved = free_ports(1), True
+            self.http_addresses[member.id] = f"{LOOPBACK}:{port}"
+
+    # ------------------------------------------------------------------ processes
+
+    def start(self) -> None:
+        """Starts all nodes that do not run."""
+        for member in self.members:
+            if member.id not in self.running:
+                self.start_node(member.id)
+
+    def start_node(self, node: NodeId, *, join: bool = False) -> None:
+        """Starts a node, and does not wait until it serves.
+
+        Args:
+            node: a node that does not run.
+            join: the node has lost its data, so it waits until it is added to the cluster again.
+
+        Raises:
+            LocalClusterError: its directory cannot be written.
+        """
+        assert node not in self.running
+        self._note_initialized()
+        path = self.log_path(node)
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open("ab") as log:
+                self._processes[node] = subprocess.Popen(  # noqa: S603 -- our own program
+                    self._command(node, join=join),
+                    stdin=subprocess.PIPE,
+                    stdout=log,
+                    stderr=log,
+                    # Ctrl-C at the terminal is for the parent, which then stops its nodes.
+                    process_group=0,
+                    env={
+                        name: value
+                        for name, value in os.environ.items()
+                        if name == COMPILE_VARIABLE or not name.startswith("QUORATE_")
+                    },
+                )
+        except OSError as error:
+            raise LocalClusterError(
+                f"cannot start node {node} with {path}: {explained(error)}"
+            ) from error
+
+    def kill(self, *nodes: NodeId) -> None:
+        """Kills running nodes (SIGKILL), and waits until they have ended."""
+        processes = [self._processes.pop(node) for node in nodes]
+        for process in processes:
+            process.kill()
+        for process in processes:
+            _reap(process)
+
+    def begin_stop(self, node: NodeId) -> None:
+        """Tells a running node to stop; `take_exits` reports the end."""
+        self._processes[node].terminate()
+
+    def stop(self) -> None:
+        """Stops all nodes, and kills those that still run after 10 s."""
+        self._note_initialized()
+        processes = list(self._processes.values())
+        self._processes.clear()
+        for process in processes:
+            process.terminate()
+        give_up_at = time.monotonic() + _STOP_TIMEOUT_S
+        for process in processes:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(max(0.0, give_up_at - time.monotonic()))
+            process.kill()
+            _reap(process)
+
+    def take_exits(self) -> list[NodeExit]:
+        """Returns the nodes that have ended by themselves since the last call."""
+        self._note_initialized()
+        exits = []
+        for node, process in list(self._processes.items()):
+            status = process.poll()
+            if status is not None:
+                del self._processes[node]
+                _reap(process)
+                exits.append(NodeExit(node, self._exit_reason(node, status)))
+        return exits
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        exception_type: type[BaseException] | None,
+        exception: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.stop()
+
+    # ------------------------------------------------------------------ status
+
+    async def statuses(self) -> list[NodeStatus | None]:
+        """Returns the status of each member; None for those that cannot be reached."""
+        return await ask_statuses(self.servers, timeout_s=_STATUS_TIMEOUT_S, access=self.access)
+
+    async def wait_until_serving(self, timeout_s: float = 120.0) -> NodeStatus:
+        """Waits for the answer to a linearizable read; returns the leader's status.
+
+        Raises:
+            LocalClusterError: it did not come in time, or all nodes have ended.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._read()
+                while True:
+                    leader = leader_among(await self.statuses())
+                    if leader is not None:
+                        return leader
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError as error:
+            raise LocalClusterError(
+                f"the cluster does not serve after {timeout_s:g} s; its nodes' logs are in "
+                f"{self.directory}"
+            ) from error
+
+    async def _read(self) -> None:
+        access = self.access
+        async with AsyncClerk(self.servers, password=access.password, tls=access.tls) as clerk:
+            while True:
+                try:
+                    await clerk.get(b"", timeout=_READ_TIMEOUT_S)
+                except UnavailableError:
+                    if not self.running:
+                        raise LocalClusterError(self._why_none_runs()) from None
+                else:
+                    return
+
+    # ------------------------------------------------------------------ details
+
+    def _secure(self) -> None:
+        from quorate.runtime.tls.certificate_authority import Authority  # noqa: PLC0415 - slow to import
+
+        folder = self.tls_dir
+        authority = Authority(folder) if folder.exists() else Authority.create(folder)
+        for member in self.members:
+            authority.issue_node(self.cluster_id, member.id, [LOOPBACK])
+        client = authority.issue("client")
+        password = authority.ensure_admin_password()
+        self._serve_options += ("--tls-dir", str(folder), "--admin-password-file", str(password))
+        tls = client_context(authority.ca, client.cert, client.key)
+        self.access = Access(password=read_password(password), tls=tls)
+
+    def _command(self, node: NodeId, *, join: bool) -> list[str]:
+        command = [*self._program, "serve", "--stop-with-stdin"]
+        command += ["--id", str(node), "--data-dir", str(self.data_dir(node))]
+        for member in self.members:
+            if not join:
+                command += ["--member", f"{member.id}={member.peer},{member.client}"]
+            elif member.id == node:
+                command += ["--client", member.client, "--peer", member.peer]
+            else:
+                command += ["--join", member.client]
+        if not self._file.initialized and not self._has_identity(node):
+            command += ["--initialize", self.cluster_id]
+        if node in self.http_addresses:
+            command += ["--listen-http", self.http_addresses[node]]
+        return command + list(self._serve_options)
+
+    def _has_identity(self, node: NodeId) -> bool:
+        return (self.data_dir(node) / IDENTITY_NAME).exists()
+
+    def _note_initialized(self) -> None:
+        if not self._file.initialized and all(self._has_identity(m.id) for m in self.members):
+            self._file = msgspec.structs.replace(self._file, initialized=True)
+            self._file.save(self.directory)
+
+    def _exit_reason(self, node: NodeId, status: int) -> str:
+        if status < 0:
+            return f"killed by {_SIGNAL_NAMES.get(-status, f'signal {-status}')}"
+        return f"exit status {status}: {self._last_line(node)}"
+
+    def _last_line(self, node: NodeId) -> str:
+        tail = self.log_path(node).read_bytes()[-_TAIL_BYTES:].decode(errors="replace")
+        lines = tail.splitlines()
+        return lines[-1] if lines else "(it has logged nothing)"
+
+    def _why_none_runs(self) -> str:
+        started = [member.id for member in self.members if self.log_path(member.id).exists()]
+        lines = "; ".join(f"node {node}: {self._last_line(node)}" for node in started)
+        return f"no node of the cluster runs any more. {lines}"
+
+
+def _reap(process: subprocess.Popen[bytes]) -> None:
+    process.wait()
+    assert process.stdin is not None
+    process.stdin.close()

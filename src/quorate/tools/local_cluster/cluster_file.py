@@ -1,0 +1,154 @@
+"""The file with which `quorate up` starts a local cluster again.
+
+It has the first members. The present ones are found in the nodes' data, see `local_members`.
+
+DIR/cluster.json    this file
+DIR/node-N/data     the data directory of node N
+DIR/node-N/log      the log output of node N
+"""
+
+import contextlib
+import fcntl
+import os
+import secrets
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Self
+
+import msgspec
+
+from quorate.protocol.addresses import parse_address
+from quorate.raft.configuration import MAX_NODE_ID, NodeId
+from quorate.runtime.files.system_errors import explained
+from quorate.runtime.files.text_files import TextError, read_text
+from quorate.runtime.net.local_ports import LOOPBACK
+
+FILE_NAME = "cluster.json"
+_POLL_S = 0.05
+
+
+def node_directory(directory: Path, node: NodeId) -> Path:
+    """Returns the directory that `quorate up` gives a node."""
+    return directory / f"node-{node}"
+
+
+def data_dir_of(directory: Path, node: NodeId) -> Path:
+    """Returns the data directory that `quorate up` gives a node."""
+    return node_directory(directory, node) / "data"
+
+
+class LocalClusterError(Exception):
+    """The local cluster cannot be started; the text says what is wrong and what to do."""
+
+
+@contextlib.contextmanager
+def locked(directory: Path, *, patience_s: float) -> Iterator[None]:
+    """Locks a cluster's directory for this process until the context is left.
+
+    Args:
+        directory: of the cluster.
+        patience_s: how long to wait for another process that is about to end.
+
+    Raises:
+        LocalClusterError: another process has locked it, or it cannot be read.
+    """
+    give_up_at = time.monotonic() + patience_s
+    try:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    except OSError as error:
+        raise LocalClusterError(f"cannot use {directory}: {explained(error)}") from error
+    try:
+        while True:
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                if time.monotonic() >= give_up_at:
+                    raise LocalClusterError(
+                        f"the cluster in {directory} runs already, by `quorate up` in another "
+                        "terminal: use it, or stop it there first"
+                    ) from None
+                time.sleep(_POLL_S)
+            except OSError as error:
+                raise LocalClusterError(f"cannot lock {directory}: {explained(error)}") from error
+            else:
+                break
+        yield
+    finally:
+        os.close(descriptor)
+
+
+class LocalMember(msgspec.Struct, frozen=True):
+    """One node: its id and its addresses on this machine, `HOST:PORT`."""
+
+    id: NodeId
+    client: str
+    peer: str
+
+
+class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """How a local cluster was made.
+
+    Attributes:
+        cluster_id: random.
+        members: the first members.
+        initialized: every node's data directory has been made. From then on no node is given a new
+            one, because a node that has lost its data has lost its votes.
+    """
+
+    cluster_id: str
+    members: tuple[LocalMember, ...]
+    initialized: bool = False
+
+    def __post_init__(self) -> None:
+        if not self.members or len({member.id for member in self.members}) < len(self.members):
+            raise ValueError("its members are one or more, each with an id of its own")
+        for member in self.members:
+            if not 1 <= member.id <= MAX_NODE_ID:
+                raise ValueError(f"{member.id} is not the id of a node")
+            parse_address(member.client)
+            parse_address(member.peer)
+
+    @classmethod
+    def of_ports(cls, client_ports: Sequence[int], peer_ports: Sequence[int]) -> Self:
+        """Returns a new cluster with nodes 1, 2, 3, ... on these ports."""
+        members = tuple(
+            LocalMember(NodeId(node), f"{LOOPBACK}:{client}", f"{LOOPBACK}:{peer}")
+            for node, (client, peer) in enumerate(zip(client_ports, peer_ports, strict=True), 1)
+        )
+        return cls(cluster_id=f"local-{secrets.token_hex(4)}", members=members)
+
+    @classmethod
+    def load(cls, directory: Path) -> Self | None:
+        """Returns the cluster of a directory; None if there is none.
+
+        Raises:
+            LocalClusterError: the file cannot be read, or is damaged.
+        """
+        path = directory / FILE_NAME
+        try:
+            return msgspec.json.decode(read_text(path), type=cls)
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise LocalClusterError(f"cannot read {path}: {explained(error)}") from error
+        except (msgspec.DecodeError, TextError, RecursionError) as error:
+            raise LocalClusterError(
+                f"{path} does not describe a cluster: {error}. Restore it, or choose another "
+                "directory"
+            ) from error
+
+    def save(self, directory: Path) -> None:
+        """Writes the file atomically, and makes the directory if there is none.
+
+        Raises:
+            LocalClusterError: it cannot be written.
+        """
+        path = directory / FILE_NAME
+        temporary = path.with_suffix(".new")
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+            temporary.write_bytes(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+            temporary.replace(path)
+        except OSError as error:
+            raise LocalClusterError(f"cannot write {path}: {explained(error)}") from error

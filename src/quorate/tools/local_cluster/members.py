@@ -1,0 +1,145 @@
+"""Finds the present members of a local cluster, and their data directories.
+
+`cluster.json` has only the first members. Each node's log has the present ones; the log that would
+win an election decides. A data directory belongs to a member if it has that member's data id,
+whatever the directory's name is.
+"""
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from quorate.raft.configuration import Member, NodeId
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.storage.errors import DirectoryInUseError, StorageError
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.identity import Identity, decode_identity
+from quorate.storage.known_members import KnownMembers, known_members
+from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalMember, data_dir_of
+
+_POLL_S = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class LocalNode:
+    """A member of a local cluster.
+
+    Attributes:
+        member: its id and addresses.
+        data_dir: its data directory; None if that is not below the cluster's directory.
+        is_running: a process uses the data directory.
+    """
+
+    member: LocalMember
+    data_dir: Path | None
+    is_running: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class LocalNodes:
+    """The nodes of a local cluster.
+
+    Attributes:
+        members: the present members.
+        removed: the ids of removed members whose data is still there.
+        waiting: the ids of nodes that were started to join, and have not been added yet.
+    """
+
+    members: tuple[LocalNode, ...]
+    removed: tuple[NodeId, ...] = ()
+    waiting: tuple[NodeId, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _DataDir:
+    path: Path
+    identity: Identity | None  # None if it is damaged, which the node reports at its start
+    known: KnownMembers | None
+    is_running: bool
+
+    @property
+    def age(self) -> tuple[bool, int, int, int]:
+        """A sort key: of two copies of one node's data, the later one is greater."""
+        boot = 0 if self.identity is None else self.identity.boot
+        term, index = (
+            (0, 0) if self.known is None else (self.known.last_term, self.known.last_index)
+        )
+        return self.is_running, boot, term, index
+
+    def belongs_to(self, member: Member) -> bool:
+        if self.identity is None:
+            return False
+        if member.data_id:
+            return self.identity.data_id == member.data_id
+        # The first members have no data id in the log at first.
+        return self.identity.node == member.id and bool(self.identity.members)
+
+
+def find_nodes(directory: Path, file: ClusterFile, *, patience_s: float) -> LocalNodes:
+    """Finds the present members and their data directories. Writes nothing.
+
+    Args:
+        directory: of the cluster.
+        file: its `cluster.json`.
+        patience_s: how long to wait for processes that are about to end.
+    """
+    if not file.initialized:  # this is the first start, or the first one was interrupted
+        return LocalNodes(
+            tuple(LocalNode(member, data_dir_of(directory, member.id)) for member in file.members)
+        )
+    give_up_at = time.monotonic() + patience_s
+    found = [_look_into(path.parent, give_up_at) for path in _identity_files(directory)]
+    # `quorate recover` makes a new cluster of this one, with another id.
+    clusters = {file.cluster_id}
+    clusters |= {d.identity.cluster_id for d in found if d.identity and d.identity.foundation}
+    ours = [d for d in found if d.identity is None or d.identity.cluster_id in clusters]
+    known = [d.known for d in ours if d.known is not None and d.known.configuration.members]
+    newest = max(known, key=lambda known: (known.last_term, known.last_index), default=None)
+    members = [Member(m.id, m.peer, m.client) for m in file.members]
+    removed: tuple[str, ...] = ()
+    if newest is not None:
+        members = sorted(newest.configuration.members, key=lambda member: member.id)
+        removed = newest.configuration.removed
+    nodes = tuple(_node_of(member, ours, directory) for member in members)
+    taken = {node.data_dir for node in nodes}
+    others = [d.identity for d in ours if d.identity is not None and d.path not in taken]
+    return LocalNodes(
+        nodes,
+        removed=tuple(other.node for other in others if other.data_id in removed),
+        waiting=tuple(other.node for other in others if other.data_id not in removed),
+    )
+
+
+def _identity_files(directory: Path) -> list[Path]:
+    """Returns the identity files in and right below the nodes' directories."""
+    return sorted([*directory.glob(f"*/{IDENTITY_NAME}"), *directory.glob(f"*/*/{IDENTITY_NAME}")])
+
+
+def _look_into(path: Path, give_up_at: float) -> _DataDir:
+    identity_file = path / IDENTITY_NAME
+    try:
+        identity = decode_identity(identity_file.read_bytes(), str(identity_file))
+    except (OSError, StorageError):
+        return _DataDir(path, None, None, is_running=False)
+    while True:
+        try:
+            with DirectoryDisk(path) as disk:
+                return _DataDir(path, identity, known_members(disk, identity), is_running=False)
+        except DirectoryInUseError:
+            if time.monotonic() >= give_up_at:
+                return _DataDir(path, identity, None, is_running=True)
+            time.sleep(_POLL_S)
+        except StorageError:  # such as a damaged identity
+            return _DataDir(path, identity, None, is_running=False)
+
+
+def _node_of(member: Member, found: Sequence[_DataDir], directory: Path) -> LocalNode:
+    local = LocalMember(member.id, member.client_address, member.peer_address)
+    usual = data_dir_of(directory, member.id)
+    own = [data_dir for data_dir in found if data_dir.belongs_to(member)]
+    if own:  # several, if the directory was copied: a node must never run on the older one
+        newest = max(own, key=lambda data_dir: (data_dir.age, data_dir.path == usual))
+        return LocalNode(local, newest.path, newest.is_running)
+    is_damaged = any(data_dir.path == usual and data_dir.identity is None for data_dir in found)
+    return LocalNode(local, usual if is_damaged else None)

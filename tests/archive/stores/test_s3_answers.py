@@ -1,0 +1,173 @@
+"""The store in S3 with answers that MinIO does not give, from a web server of the test."""
+
+import socket
+import subprocess
+import sys
+import threading
+import traceback
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+from tests.archive.stores.s3_server import set_variables, variables_for
+
+from quorate.archive.object_store import ArchiveError
+from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.runtime.stores.location import open_store
+from quorate.runtime.stores.s3_client import content_md5
+from quorate.storage.readables import ReadableBytes
+
+pytestmark = pytest.mark.long
+
+DATA = ReadableBytes(b"data")
+ETAG = {"ETag": '"1"'}
+
+
+class Handler(BaseHTTPRequestHandler):
+    """Gives the server's answers in turn, and the last one from then on."""
+
+    def answer(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.requests.append((self.path, self.headers, body))
+        answers = self.server.answers
+        status, headers, content = answers.pop(0) if len(answers) > 1 else answers[0]
+        self.send_response(status)
+        for name, value in ({"Content-Length": len(content)} | headers).items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(content)
+
+    do_GET = do_HEAD = do_PUT = do_POST = answer  # noqa: N815 - the names of http.server
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def server(monkeypatch):
+    with HTTPServer((LOOPBACK, 0), Handler) as server:
+        server.requests = []
+        set_variables(monkeypatch, variables_for(f"http://{LOOPBACK}:{server.server_port}"))
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def store(server):  # noqa: ARG001 - it sets the variables
+    return open_store("s3://bucket")
+
+
+def listing(*keys, end="<IsTruncated>false</IsTruncated>"):
+    contents = "".join(f"<Contents><Key>{key}</Key><Size>1</Size></Contents>" for key in keys)
+    return 200, {}, f"<ListBucketResult>{contents}{end}</ListBucketResult>".encode()
+
+
+def error(status, code, message):
+    return status, {}, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        (200, {}, b""),
+        (200, {}, b"<html><body>Welcome</body></html>"),
+        (404, {}, b"404 page not found"),
+        (301, {"Location": "/elsewhere"}, b""),
+    ],
+)
+def test_other_web_server_is_not_an_empty_store(server, store, answer):
+    server.answers = [answer]
+    for call in (
+        store.folders,
+        lambda: list(store.objects("a/")),
+        lambda: store.read("a/b"),
+        lambda: store.put("a/b", DATA),
+    ):
+        with pytest.raises(ArchiveError, match=r"does not answer like S3.*AWS_ENDPOINT_URL"):
+            call()
+    assert len(server.requests) <= 12
+
+
+MORE = "<IsTruncated>true</IsTruncated><NextContinuationToken>2</NextContinuationToken>"
+
+
+@pytest.mark.parametrize(
+    ("answers", "advice"),
+    [
+        ([listing("a/1", end=MORE), error(503, "SlowDown", "Wait.")], "overloaded"),
+        ([listing("a/1", end="<IsTruncated>true</IsTruncated>")], "does not answer like S3"),
+        ([listing(end=MORE)], "does not answer like S3"),
+        ([listing("a/2", "a/1")], "does not sort by name"),
+    ],
+)
+def test_listing_is_whole_or_fails(server, store, answers, advice):
+    server.answers = answers
+    with pytest.raises(ArchiveError, match=advice):
+        list(store.objects("a/"))
+
+
+def test_empty_page_is_not_the_end(server, store):
+    server.answers = [listing(end=MORE), listing("a/1")]
+    assert list(store.objects("a/")) == [("a/1", 1)]
+
+
+def test_requests_have_only_what_all_servers_know(server, store, monkeypatch):
+    monkeypatch.setenv("AWS_REGION", "eu-north-1")
+    server.answers = [(200, ETAG, b"")]
+    store.put("a/b", DATA)
+    store.remove(["a/b"])
+    assert [path for path, _, _ in server.requests] == ["/bucket/a/b", "/bucket?delete"]
+    for _, headers, body in server.requests:
+        assert headers.get_all("Content-MD5") == [content_md5(body)]
+        assert "/eu-north-1/s3/" in headers["Authorization"]
+        assert not [name for name in headers if "checksum" in name.lower() or name == "Expect"]
+
+
+def test_body_that_breaks_off_is_fetched_again(server, store):
+    short = (200, ETAG | {"Content-Length": 4}, b"da")
+    server.answers = [short, (200, ETAG, b"data"), short]
+    assert store.read("a/b") == b"data"
+    with pytest.raises(ArchiveError, match="broke off"):
+        store.read("a/b")
+
+
+def test_versions_are_not_mixed_by_a_server_without_conditions(server, store):
+    server.answers = [
+        (206, {"ETag": '"1"', "Content-Range": "bytes 0-1/4"}, b"11"),
+        (206, {"ETag": '"2"', "Content-Range": "bytes 2-3/4"}, b"22"),
+    ]
+    with store.open("a/b") as opened, pytest.raises(ArchiveError, match="was replaced"):
+        opened.read_at(0, 4)
+
+
+@pytest.mark.parametrize("token", ["secret" * 20, "secret\nsecret"])
+def test_message_is_one_line_without_the_token(server, store, monkeypatch, token):
+    monkeypatch.setenv("AWS_SESSION_TOKEN", token)
+    server.answers = [error(400, "Strange", f"Bad\n header {token}")]
+    with pytest.raises(ArchiveError) as raised:
+        store.folders()
+    assert "\n" not in str(raised.value)
+    assert "secret" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_process_ends_while_a_request_hangs(monkeypatch):
+    program = """
+import sys, threading
+from quorate.runtime.stores.location import open_store
+def work():
+    try:
+        open_store("s3://bucket").folders()
+    finally:
+        print("the process has waited for the request")
+threading.Thread(target=work, daemon=True).start()
+sys.stdin.read()
+"""
+    with socket.create_server((LOOPBACK, 0)) as silent:
+        set_variables(monkeypatch, variables_for(f"http://{LOOPBACK}:{silent.getsockname()[1]}"))
+        command = [sys.executable, "-c", program]
+        with (
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process,
+            silent.accept()[0],
+        ):
+            assert process.communicate() == (b"", None)
+    assert process.returncode == 0

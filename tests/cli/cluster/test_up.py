@@ -1,0 +1,218 @@
+"""`quorate up`: the life of a local cluster in the foreground."""
+
+import asyncio
+import contextlib
+import fcntl
+import json
+import os
+import shutil
+import signal
+import socket
+
+import pytest
+from tests.server.web.site import Port
+from tests.support.eventually import eventually
+from tests.support.running import HANG_S, error_of, free_base_port, quorate, up
+
+from quorate.client.clerk.blocking import Clerk
+from quorate.client.connection.ask import ask, ask_status
+from quorate.runtime.net.local_ports import reserve
+from quorate.tools.local_cluster.cluster import HTTP_PORT_DISTANCE
+from quorate.wire.announcement import LEVELS
+
+pytestmark = pytest.mark.processes
+
+
+def wait_until_ended(directory):
+    """Waits until no node holds the lock on its data directory; it ends with the process."""
+    for path in directory.glob("node-*/data"):
+        descriptor = os.open(path, os.O_RDONLY)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        os.close(descriptor)
+
+
+def run_once(directory, *options):
+    """Starts a new cluster in a directory, and stops it."""
+    with up("--dir", directory, "--base-port", free_base_port(), *options) as running:
+        running.wait_until_ready()
+        running.stop()
+
+
+def test_stop_and_start_again(tmp_path):
+    directory, base_port = tmp_path / "new" / "cluster", free_base_port()
+    servers = ",".join(f"127.0.0.1:{base_port + node}" for node in range(3))
+
+    with up("--dir", directory, "--base-port", base_port, "--nodes", 3) as first:
+        assert first.wait_until_ready() == servers
+        assert first.output.seen[0].startswith("new cluster local-")
+        with Clerk(servers) as clerk:
+            clerk.put("k", "v", timeout=HANG_S)
+        first.stop(signal.SIGINT)
+        assert first.output.wait_for("stopped") == "stopped"
+        wait_until_ended(directory)
+
+    with up("--dir", directory) as second:
+        assert second.wait_until_ready() == servers
+        assert second.output.seen[0].replace("existing", "new") == first.output.seen[0]
+        with Clerk(servers) as clerk:
+            assert clerk.get("k", timeout=HANG_S) == b"v"
+        second.stop(signal.SIGTERM)
+        wait_until_ended(directory)
+
+
+@pytest.mark.long
+def test_max_raft_state_reaches_the_nodes(tmp_path):
+    options = ("--base-port", free_base_port(), "--nodes", 1, "--max-raft-state", "1KiB")
+    with up("--dir", tmp_path, *options) as running:
+        server = running.wait_until_ready()
+        with Clerk(server) as clerk:
+            for number in range(20):
+                clerk.put("k", f"{number}" * 100, timeout=HANG_S)
+
+        def has_short_log():
+            status = asyncio.run(ask_status(server, timeout_s=HANG_S))
+            return status.snapshot_index > 0 and status.raft_state_bytes < 2048
+
+        # The log keeps growing until the snapshot that replaces it is on the disk.
+        eventually(has_short_log, "a snapshot has replaced the log")
+
+
+@pytest.mark.parametrize("options", [(), ("--preview-level",)])
+def test_new_cluster_has_the_latest_level(tmp_path, options):
+    options = ("--base-port", free_base_port(), "--nodes", 1, *options)
+    with up("--dir", tmp_path, *options) as running:
+        server = running.wait_until_ready()
+        assert asyncio.run(ask_status(server, timeout_s=HANG_S)).level == LEVELS.highest
+        running.stop()
+
+
+@pytest.mark.long
+def test_dead_nodes_are_reported(tmp_path):
+    with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
+        running.wait_until_ready()
+        leader = int(running.output.seen[-1].split()[2])
+        os.kill(running.pids.pop(leader - 1), signal.SIGKILL)
+        assert running.output.wait_for("died") == f"node {leader}: died, killed by SIGKILL"
+        assert running.output.wait_for("new leader").split()[3] != str(leader)
+        for pid in running.pids:
+            os.kill(pid, signal.SIGKILL)
+        assert running.wait() == (1, "quorate: error: all nodes have ended\n")
+
+
+@pytest.mark.long
+def test_nodes_end_with_a_killed_parent(tmp_path):
+    with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
+        running.wait_until_ready()
+        running.process.kill()
+    with up("--dir", tmp_path) as running:  # at once: it waits for nodes that are still ending
+        running.wait_until_ready()
+        running.process.kill()
+        wait_until_ended(tmp_path)
+
+
+@pytest.mark.long
+def test_a_lost_data_directory_stays_lost(tmp_path):
+    run_once(tmp_path)
+    assert json.loads((tmp_path / "cluster.json").read_bytes())["initialized"] is True
+    shutil.rmtree(tmp_path / "node-2" / "data")
+    with up("--dir", tmp_path) as running:
+        assert "not started, its data is not in" in running.output.wait_for("node 2: ")
+        running.wait_until_ready()
+    assert not (tmp_path / "node-2" / "data").exists()
+
+
+@pytest.mark.long
+def test_no_node_can_start(tmp_path):
+    run_once(tmp_path, "--nodes", 1)
+    segment = next((tmp_path / "node-1" / "data").glob("*.wal"))
+    segment.write_bytes(b"damaged" + segment.read_bytes()[7:])
+    with up("--dir", tmp_path) as running:
+        assert f"{segment} is damaged at byte 0" in running.output.wait_for("node 1: died")
+        assert running.wait() == (1, "quorate: error: all nodes have ended\n")
+
+
+# --------------------------------------------------------------------- refusals
+
+
+def refusal(*arguments, status=1):
+    ended = quorate("up", *arguments)
+    assert ended.returncode == status
+    return error_of(ended)
+
+
+def test_options_that_contradict_the_directory(tmp_path):
+    base_port = free_base_port()
+    with up("--dir", tmp_path, "--base-port", base_port) as running:
+        running.output.wait_for("new cluster")
+    error = refusal("--dir", tmp_path, "--nodes", 5, status=2)
+    assert f"the cluster in {tmp_path} has 3 nodes, not 5" in error
+    error = refusal("--dir", tmp_path, "--base-port", base_port + 1, status=2)
+    assert f"has base port {base_port}, not {base_port + 1}" in error
+
+
+def test_a_port_in_use(tmp_path):
+    with up("--dir", tmp_path / "a", "--base-port", free_base_port(), "--nodes", 1) as running:
+        server = running.wait_until_ready()
+        error = refusal("--dir", tmp_path / "b", "--base-port", server.rpartition(":")[2])
+        assert error.startswith(f"{server} is in use")
+        assert not (tmp_path / "b").exists()
+        running.stop()
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"",
+        b"{}",
+        b'{"cluster_id": "c", "members": 3}',
+        b'{"cluster_id": "c", "members": []}',
+        b'{"cluster_id": "c", "members": [{"id": 1, "client": "here", "peer": "127.0.0.1:2"}]}',
+        b'{"cluster_id": "c", "members": [{"id": 1, "client": "[::1]:99999", "peer": "[::1]:2"}]}',
+        b'{"cluster_id": "c", "members": [{"id": 0, "client": "[::1]:1", "peer": "[::1]:2"}]}',
+        b'{"cluster_id": "c", "members": [{"id": 2147483648, "client": "a:1", "peer": "a:2"}]}',
+        b'{"cluster_id": "\xff", "members": []}',  # this one and the next caused tracebacks
+        b'{"cluster_id": "c", "members": [{"id": 1, "client": "a:1", "peer": "a:2", "x": '
+        + b"[" * 100_000,
+    ],
+)
+def test_a_damaged_cluster_file(tmp_path, content):
+    (tmp_path / "cluster.json").write_bytes(content)
+    assert "cluster.json does not describe a cluster" in refusal("--dir", tmp_path)
+
+
+def test_an_empty_directory_name():
+    """A shell variable that is not set must not mean the working directory."""
+    assert "the directory name is empty" in refusal("--dir", "", status=2)
+
+
+def test_a_directory_that_cannot_be_created(tmp_path):
+    (tmp_path / "file").touch()
+    error = refusal("--dir", tmp_path / "file" / "below", "--base-port", free_base_port())
+    assert "Not a directory" in error
+
+
+@pytest.mark.long
+def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
+    """It was said to have no leader."""
+    for name in ("TLS_DIR", "PASSWORD", "ADMIN_PASSWORD"):
+        monkeypatch.setenv(f"QUORATE_{name}", "of-another-cluster")
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as first:
+        server = first.wait_until_ready()
+        asyncio.run(ask(server, b"ACL", b"SETUSER", b"default", b">p", timeout_s=HANG_S))
+        first.output.wait_for("asks for a login")
+        first.stop()
+    with up("--dir", tmp_path) as second:
+        second.output.wait_for("asks for a login")
+        second.stop()
+
+
+def test_page_is_served_even_if_its_usual_port_is_taken(tmp_path):
+    base_port = free_base_port()
+    with contextlib.ExitStack() as stack:
+        if reserve(base_port + HTTP_PORT_DISTANCE):  # else it is taken already
+            stack.enter_context(socket.create_server(("127.0.0.1", base_port + HTTP_PORT_DISTANCE)))
+        running = stack.enter_context(up("--dir", tmp_path, "--base-port", base_port, "--nodes", 1))
+        address = running.output.wait_for("page: ").removeprefix("page: http://")
+        assert address != f"127.0.0.1:{base_port + HTTP_PORT_DISTANCE}"
+        Port(address).wait_for("/readyz", "ready")
+        running.stop()

@@ -1,0 +1,144 @@
+"""`quorate shell` on a real cluster, with and without a terminal."""
+
+import contextlib
+import os
+import subprocess
+import sys
+
+import pytest
+from tests.support.eventually import HANG_S, eventually
+from tests.support.running import QUORATE, error_of, quorate
+
+pytestmark = pytest.mark.processes
+
+
+def test_commands_from_a_pipe(servers):
+    lines = b"""set "two words" 'it\\'s'
+GET "two words"
+
+GET nowhere
+MULTI
+SET n 1
+INCR n
+EXEC
+"""
+    ended = quorate("shell", servers, stdin=lines)
+    assert (ended.returncode, ended.stderr) == (0, b"")
+    assert ended.stdout.decode().splitlines() == [
+        *("OK", '"it\'s"', "(nil)"),
+        *("OK", "QUEUED", "QUEUED", "1) OK", "2) (integer) 2"),
+    ]
+
+
+def test_the_exit_status_tells_of_a_failure(servers):
+    ended = quorate("shell", servers, stdin=b"SET word a\nINCR word\nECHO b")
+    assert ended.returncode == 1
+    assert ended.stdout.splitlines()[1:] == [
+        b"(error) ERR value is not an integer or out of range",
+        b'"b"',
+    ]
+    ended = quorate("shell", servers, stdin=b'GET "word\n')
+    assert ended.returncode == 1
+    assert error_of(ended) == 'the quote " at character 5 is not closed'
+
+
+def test_commands_that_would_leave_the_shell_without_replies(servers):
+    ended = quorate("shell", servers, stdin=b"CLIENT REPLY OFF\nECHO a\nQUIT\nECHO b\n")
+    assert ended.stdout == b'"a"\n'
+    assert "CLIENT REPLY" in error_of(ended)
+
+
+def test_texts_are_shown_without_quotes(servers):
+    ended = quorate("shell", servers, stdin=b"info server\nCLIENT LIST\n")
+    lines = ended.stdout.decode().splitlines()
+    assert lines[0] == "# Server"
+    assert lines[-1].startswith("id=")
+
+
+def test_a_peer_address_is_recognized(cluster):
+    ended = quorate("shell", f"--servers={cluster.members[0].peer}", stdin=b"GET k")
+    assert ended.returncode == 1
+    assert error_of(ended).endswith("give the one for clients (--client)")
+
+
+def test_help_comes_from_the_server(servers):
+    ended = quorate("shell", servers, stdin=b"help\nHELP getex nothing\n")
+    assert ended.returncode == 1
+    lines = ended.stdout.decode().splitlines()
+    assert "transactions: DISCARD, EXEC, MULTI, UNWATCH, WATCH" in lines
+    assert lines[-2].startswith("GETEX key [EX seconds | PX milliseconds | ")
+    assert "nothing" in error_of(ended)
+
+
+_IN_A_TERMINAL = """
+import os, pty, signal, sys
+signal.signal(signal.SIGINT, signal.SIG_IGN)  # as after `&` in a script, however pytest was started
+sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))
+"""
+
+
+class Terminal:
+    """`quorate shell` in a terminal of its own."""
+
+    def __init__(self, servers):
+        self._process = subprocess.Popen(
+            [sys.executable, "-c", _IN_A_TERMINAL, *QUORATE, "shell", servers],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=0,
+            env=os.environ | {"TERM": "dumb"},
+        )
+        os.set_blocking(self._process.stdout.fileno(), False)
+        self._shown = ""
+
+    def type(self, text):
+        self._process.stdin.write(text.encode())
+
+    def wait_for(self, text):
+        """Waits until the terminal shows a text, and forgets everything up to its end."""
+        eventually(lambda: text in self._read(), f"the terminal shows {text!r}")
+        self._shown = self._shown.partition(text)[2]
+
+    def _read(self):
+        self._shown += (self._process.stdout.read() or b"").decode()
+        return self._shown
+
+    def wait(self):
+        """Returns the exit status."""
+        return self._process.wait(HANG_S)
+
+    def close(self):
+        self._process.kill()  # which closes the terminal, and so ends the shell
+        with self._process:
+            pass
+
+
+@pytest.fixture
+def terminal(servers):
+    with contextlib.closing(Terminal(servers)) as terminal:
+        yield terminal
+
+
+def test_history_leaves_out_passwords(terminal):
+    terminal.wait_for("> ")
+    for line, reply in [("ECHO kept", '"kept"'), ("auth default x", "OK"), ("\x10", '"kept"')]:
+        terminal.type(f"{line}\n")  # Ctrl-P recalls the last line
+        terminal.wait_for(reply)
+        terminal.wait_for("> ")
+
+
+def test_a_terminal(terminal):
+    terminal.wait_for("> ")
+    terminal.type("getr\t")  # completed to the end of the name
+    terminal.wait_for("getrange ")
+    terminal.type("\x03")  # Ctrl-C drops the line
+    terminal.wait_for("> ")
+    terminal.type("SET typed yes KEEP\t\n")
+    terminal.wait_for("KEEPTTL")
+    terminal.wait_for("OK")
+    terminal.type("SELECT 2\n")
+    terminal.wait_for("[2]> ")
+    terminal.type("MULTI\n")
+    terminal.wait_for("(transaction)> ")
+    terminal.type("\x04")  # Ctrl-D ends the shell
+    assert terminal.wait() == 0

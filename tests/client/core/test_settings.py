@@ -1,0 +1,36 @@
+import random
+
+import msgspec
+import pytest
+
+from quorate.client.core.backoff import Backoff
+from quorate.client.core.settings import ClerkSettings
+
+
+@pytest.mark.parametrize("name", sorted({*ClerkSettings.__struct_fields__} - {"learns_servers"}))
+def test_numbers_must_be_positive(name):
+    with pytest.raises(ValueError, match=name):
+        msgspec.convert({name: 0}, ClerkSettings)
+
+
+def test_backoff_bounds_are_in_order():
+    with pytest.raises(ValueError, match="backoff_max_us"):
+        ClerkSettings(backoff_min_us=10, backoff_max_us=9)
+
+
+def test_backoff_range():
+    rng = random.Random(1)
+    drawn = []
+    for _ in range(200):
+        backoff = Backoff(minimum_us=10, maximum_us=45, rng=rng)
+        drawn.append([backoff.next_us() for _ in range(5)])
+    for waits, bound in zip(zip(*drawn, strict=True), [10, 20, 40, 45, 45], strict=True):
+        assert (min(waits), max(waits)) == ((bound + 1) // 2, bound)
+
+
+def test_backoff_reset():
+    backoff = Backoff(minimum_us=10, maximum_us=1000, rng=random.Random(1))
+    for _ in range(6):
+        backoff.next_us()
+    backoff.reset()
+    assert backoff.next_us() <= 10

@@ -1,0 +1,266 @@
+"""The core of `quorate.Redis` with real nodes in virtual time, through faults from a seed."""
+
+import random
+
+import pytest
+import redis
+from tests.node.cluster import SECOND, Cluster
+
+from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
+from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.failover import is_busy
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult
+from quorate.replica.settings import SessionLimits, SnapshotSettings
+from quorate.wire.announcement import Levels
+
+
+class Driver:
+    """Carries the steps out. `fault` runs after each sending, and says whether the link is lost."""
+
+    def __init__(self, cluster, timeout_s=60, known=None, seed=0):
+        self.cluster, self.link = cluster, None
+        self.fault = lambda _: False
+        self.known = known or KnownCluster(("client:1",))
+        self.conversation = Conversation(self.known, timeout_s * SECOND, random.Random(seed))
+
+    def call(self, *lines):
+        commands = [line.encode().split() for line in lines]
+        steps = self.conversation.call(commands, self.cluster.now, is_linked=self.link is not None)
+        try:
+            step = next(steps)
+            while True:
+                result = self.carry_out(step)
+                result.now = self.cluster.now
+                step = steps.send(result)
+        except StopIteration as end:
+            return end.value
+        except BaseException:
+            self.link = None
+            raise
+
+    def carry_out(self, step):
+        match step:
+            case Pause(duration_us):
+                self.cluster.run(duration_us)
+            case Connect(address):
+                server = self.cluster[int(address[-1])]
+                if server not in self.cluster.up:
+                    return StepResult(failure=OSError("refused"))
+                self.link = server.connect()
+            case Exchange(commands):
+                return self.exchange(commands)
+        return StepResult()
+
+    def exchange(self, commands):
+        if self.link.is_closed:
+            return StepResult(failure=OSError("closed"))
+        for words in commands:
+            self.link.send(*words)
+        is_lost, replies = self.fault(commands), []
+        while not is_lost and not self.link.is_closed:
+            self.cluster.run(SECOND // 100)
+            replies += self.link.take_replies()
+            if len(replies) == len(commands):
+                return StepResult(replies=replies, is_sent=True)
+        return StepResult(replies=replies, failure=OSError("lost"), is_sent=True)
+
+    def lose_reply(self, then, to=b"QUORATE.BATCH"):
+        def fault(commands):
+            if commands[0][0] != to:
+                return False
+            self.fault = lambda _: False
+            self.cluster.settle()
+            then()
+            return True
+
+        self.fault = fault
+
+
+def started(**options):
+    cluster = Cluster(**options)
+    cluster.run_until_led()
+    return cluster
+
+
+def crash_all(cluster):
+    for server in cluster.up:
+        cluster.crash(server)
+
+
+def repair(cluster):
+    for node in sorted(cluster.down):
+        cluster.restart(cluster[node])
+    cluster.heal()
+
+
+def random_faults(cluster, rng):
+    sent = []
+
+    def fault(commands):
+        sent.append(commands[0])
+        if rng.random() < 0.3:  # a copy that was delayed
+            rng.choice(cluster.up).connect().send(*rng.choice(sent[-6:]))
+        if rng.random() < 0.75:
+            return False
+        for _ in range(rng.randrange(7)):  # the request gets a part of its way
+            cluster.collect()
+            packets, cluster.network = cluster.network, []
+            for packet in packets:
+                cluster.hand_over(packet)
+        if cluster.down or cluster.cut:
+            repair(cluster)
+        elif rng.random() < 0.6:
+            cluster.crash(rng.choice(cluster.up))
+        else:
+            cluster.isolate(rng.choice(cluster.up).me)
+        return rng.random() < 0.5
+
+    return fault
+
+
+def live(seed):
+    rng = random.Random(seed)
+    cluster = started(
+        seed=seed,
+        session_limits=SessionLimits(
+            window=rng.choice([3, 99]), reply_bytes=rng.choice([30, 9999])
+        ),
+        snapshots=SnapshotSettings(max_raft_state=4000),
+    )
+    driver, value = Driver(cluster), b"."
+    driver.call("SET k .")
+    driver.fault = random_faults(cluster, rng)
+    for _ in range(15):
+        lines, expected = [], []
+        for _ in range(rng.randint(1, 12)):
+            token = f"{len(value)};"
+            script = f"EVAL return(redis.call('APPEND','k',ARGV[1])) 0 {token}"
+            line = rng.choice(
+                [f"APPEND k {token}", f"APPEND k {token}", script, "GET k", "GET k", "KEYS k"]
+            )
+            value += token.encode() if token in line else b""
+            lines.append(line)
+            expected.append({"GET k": value, "KEYS k": [b"k"]}.get(line, len(value)))
+        if rng.random() < 0.3:
+            driver.call("WATCH k")
+            assert driver.call("MULTI", *lines, "EXEC")[-1] == expected
+        else:
+            assert driver.call(*lines) == expected
+    repair(cluster)
+    cluster.run(5 * SECOND)
+    assert len({server.node.replica.state.digest() for server in cluster.up}) == 1
+    assert driver.call("GET k") == [value]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_replies_are_those_of_one_server_without_faults(seed):
+    live(seed)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(10, 500))
+def test_many_lives(seed):
+    live(seed)
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_watch_survives_its_node(is_changed):
+    cluster = started()
+    driver = Driver(cluster)
+    driver.call("RPUSH k a", "WATCH k")
+    Driver(cluster).call("LSET k 0 b" if is_changed else "LLEN k")
+    cluster.crash(cluster[1])
+    assert driver.call("MULTI", "RPUSH k c", "EXEC")[-1] == (None if is_changed else [2])
+
+
+def test_select_survives_its_node():
+    cluster = started()
+    driver = Driver(cluster)
+    driver.call("SELECT 3", "INCR n")
+    driver.lose_reply(lambda: cluster.crash(cluster[1]))
+    assert driver.call("INCR n", "GET n") == [2, b"2"]
+
+
+@pytest.mark.parametrize(
+    "lines", [["MULTI", "INCR n", "RESET"], ["MULTI now"], ["MULTI", "INCR n", "DISCARD"]]
+)
+def test_no_transaction_stays_open(lines):
+    assert Driver(started()).call(*lines, "INCR n")[-1] == 1
+
+
+@pytest.mark.parametrize("lost", [b"QUORATE.BATCH", b"KEYS"])
+def test_deadline_tells_whether_a_write_may_be_executed(lost):
+    cluster = started()
+    driver = Driver(cluster, timeout_s=5)
+    driver.lose_reply(lambda: crash_all(cluster), to=lost)
+    with pytest.raises(OutcomeUnknownError):
+        driver.call("INCR n", "KEYS *")
+    with pytest.raises(NotExecutedError):
+        driver.call("INCR n")
+    repair(cluster)
+    assert driver.call("INCR n") == [2]
+
+
+def test_expired_session_is_replaced_unless_a_reply_was_lost():
+    cluster = started(session_limits=SessionLimits(ttl_ms=1000))
+    driver = Driver(cluster)
+    driver.call("INCR n")
+    cluster.run(2 * SECOND)
+    assert driver.call("INCR n") == [2]
+    driver.lose_reply(lambda: cluster.run(2 * SECOND))
+    with pytest.raises(SessionExpiredError):
+        driver.call("INCR n")
+    assert driver.call("INCR n") == [4]
+
+
+def test_users_that_take_turns_keep_their_sessions():
+    """Each turn opened a session, until the cluster had none left for any client."""
+    cluster = started(session_limits=SessionLimits(client_sessions=2))
+    one = Driver(cluster, timeout_s=1)
+    other = Driver(cluster, timeout_s=1, known=one.known)
+    other.call("ACL SETUSER app on >secret +@all ~*", "AUTH app secret")
+    for n in range(1, 7, 2):
+        assert one.call("INCR n") + other.call("INCR n") == [n, n + 1]
+        other.link = None
+
+
+def test_hello_cannot_bring_an_earlier_login_back():
+    driver = Driver(started())
+    driver.call("ACL SETUSER app on >secret +@all", "AUTH app secret")
+    assert "options" in str(driver.call("HELLO 2 AUTH default any", "AUTH app secret")[0])
+    driver.link = None
+    assert driver.call("ACL WHOAMI") == [b"app"]
+
+
+def test_postponed_login_is_known_as_redis_py_reports_it():
+    text = "TRYAGAIN too many failed logins from this address: this one was not checked"
+    assert is_busy(redis.connection.DefaultParser.parse_error(text))
+
+
+@pytest.mark.parametrize("line", ["ACL DELUSER app", "QUORATE.ASK 2 QUORATE.MEMBER REMOVE 9"])
+def test_change_of_users_or_members_is_not_sent_again(line):
+    driver = Driver(started())
+    driver.lose_reply(lambda: None, to=line.encode().split()[0])
+    with pytest.raises(OutcomeUnknownError):
+        driver.call(line)
+
+
+def test_session_of_an_earlier_cluster_is_not_taken_for_another():
+    old, cluster = Driver(started()), started()
+    old.call("INCR n")
+    other = Driver(cluster, seed=1)
+    other.call("INCR n", "INCR n")
+    assert other.known.idle_sessions(b"default")[0].id == old.known.idle_sessions(b"default")[0].id
+    assert Driver(cluster, known=old.known).call("INCR n") == [3]
+
+
+def test_earlier_level_is_refused_with_advice():
+    with pytest.raises(NotExecutedError, match=r"^this client needs .* raise-level"):
+        Driver(started(levels=Levels(1, 5))).call("INCR n")
+
+
+def test_monitor_is_refused_because_its_lines_would_pass_for_replies():
+    driver = Driver(started())
+    assert "use redis.Redis" in str(driver.call("MONITOR"))
+    assert driver.call("INCR n", "MULTI", "SLOWLOG LEN", "EXEC") == [1, b"OK", b"QUEUED", [0]]

@@ -1,0 +1,134 @@
+"""`quorate.Redis` stays with its cluster. It once counted 1, 2, 3, 1, 2, 3, in two clusters."""
+
+import random
+
+import pytest
+from tests.client.pipelines.test_client_state import Driver, crash_all, repair, started
+from tests.node.cluster import SECOND
+
+from quorate import OutcomeUnknownError, WrongClusterError
+from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.steps import Connect
+from quorate.codec.origin import Origin
+from quorate.protocol.predecessor import Predecessor
+
+ADDRESSES = ("client:1", "other:1", "client:2", "client:3")
+OWN = Origin(identity="own")
+UNRELATED = Origin(identity="unrelated")
+SUCCESSOR = Origin(identity="successor", predecessors=(Predecessor("cluster", "own"),))
+
+
+def set_origin(cluster, origin):
+    for server in cluster.up:
+        server.node.overview.read_origin = lambda: origin
+
+
+class Site:
+    """Two clusters with one name, and a process that has the addresses of both."""
+
+    def __init__(self, origin):
+        self.own, self.other = started(), started()
+        set_origin(self.own, OWN)
+        set_origin(self.other, origin)
+        self.known, self.pin = KnownCluster(ADDRESSES), ClusterPin()
+        self.rng = random.Random(1)
+
+    def connection(self, pin=None):
+        return TwoClusterDriver(self, pin or self.pin)
+
+
+class TwoClusterDriver(Driver):
+    """Moves `cluster` to that of its link, and keeps the two clocks together."""
+
+    def __init__(self, site, pin):
+        super().__init__(site.own, known=site.known)
+        self.site = site
+        self.conversation = Conversation(site.known, 30 * SECOND, site.rng, pin)
+
+    def carry_out(self, step):
+        site = self.site
+        if isinstance(step, Connect):
+            self.cluster = site.other if step.address == "other:1" else site.own
+        result = super().carry_out(step)
+        now = max(site.own.now, site.other.now)
+        for cluster in (site.own, site.other):
+            cluster.run(now - cluster.now)
+        return result
+
+
+@pytest.mark.parametrize("origin", [UNRELATED, SUCCESSOR])
+def test_own_cluster_is_used_while_it_serves(origin):
+    site = Site(origin)
+    first = site.connection()
+    assert first.call("INCR n") == [1]
+    site.own.crash(site.own[1])
+    assert first.call("INCR n") == [2]
+    for number, pin in ((3, site.pin), (4, ClusterPin())):  # the same pool, and a new one
+        site.known.preferred = "other:1"
+        assert site.connection(pin).call("INCR n") == [number]
+
+
+def test_unrelated_cluster_is_an_error():
+    """A program with a client for each request once changed over during an outage."""
+    site = Site(UNRELATED)
+    old = site.connection()
+    old.call("INCR n")
+    crash_all(site.own)
+    with pytest.raises(WrongClusterError, match="other:1 belongs to cluster"):
+        old.call("INCR n")
+    for pin in (site.pin, ClusterPin()):  # the same pool, and a new one
+        with pytest.raises(WrongClusterError):
+            site.connection(pin).call("GET n")
+    repair(site.own)
+    site.own.run_until_led()
+    set_origin(site.own, OWN)
+    assert old.call("INCR n") == [2]
+
+
+def test_only_a_new_client_takes_a_cluster_that_was_founded_in_the_place_of_the_last():
+    site = Site(UNRELATED)
+    old = site.connection()
+    old.call("INCR n")
+    crash_all(site.other)
+    crash_all(site.own)
+    site.own = started()
+    set_origin(site.own, Origin(identity="anew"))
+    assert site.connection(ClusterPin()).call("INCR n") == [1]
+    with pytest.raises(WrongClusterError, match="under the same name"):
+        site.connection().call("GET n")
+
+
+def test_all_connections_follow_a_successor_and_watched_keys_count_as_changed():
+    site = Site(SUCCESSOR)
+    first, second = site.connection(), site.connection()
+    first.call("SET n 5")
+    second.call("WATCH unchanged")
+    for node in (2, 3):  # the survivor answers, and cannot serve
+        site.own.crash(site.own[node])
+    assert first.call("GET n") == [None]
+    assert second.call("MULTI", "INCR n", "EXEC")[-1] is None
+    assert second.call("WATCH unchanged", "MULTI", "INCR n", "EXEC")[-1] == [1]
+
+
+def test_write_in_doubt_is_not_sent_to_the_successor():
+    site = Site(SUCCESSOR)
+    driver = site.connection()
+    driver.call("INCR n")
+    driver.lose_reply(lambda: crash_all(site.own))
+    with pytest.raises(OutcomeUnknownError, match="replaced by a restored one"):
+        driver.call("INCR n")
+    assert driver.call("GET n") == [None]
+
+
+def test_cluster_that_gains_an_identity_stays_the_same():
+    site = Site(UNRELATED)
+    set_origin(site.own, Origin())
+    driver = site.connection()
+    driver.call("INCR n", "WATCH k")
+    set_origin(site.own, OWN)
+    site.own.run(6 * SECOND)
+    driver.call("GET n")
+    site.own.crash(site.own[1])
+    assert driver.call("MULTI", "INCR n", "EXEC")[-1] == [2]

@@ -1,0 +1,407 @@
+"""`quorate.Redis` and `quorate.asyncio.Redis` with real nodes."""
+
+import asyncio
+import contextlib
+import inspect
+import itertools
+import os
+import socket
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+from redis.connection import _RESP2Parser
+from tests.integration.lossy_proxy import losing_reply
+from tests.support.eventually import HANG_S
+
+import quorate
+import quorate.redis
+from quorate.client.redis_py.pools import cluster_of
+from quorate.tools.local_cluster.cluster import LocalCluster
+
+pytestmark = pytest.mark.processes
+
+
+async def done(result):
+    """Lets one test drive both classes."""
+    return await result if inspect.isawaitable(result) else result
+
+
+@pytest.fixture(params=[quorate.Redis, quorate.asyncio.Redis], ids=["blocking", "asyncio"])
+async def make(request):
+    clients = []
+
+    def make(url=None, **options):
+        options.setdefault("retry_timeout", HANG_S)
+        clients.append(request.param.from_url(url, **options) if url else request.param(**options))
+        return clients[-1]
+
+    yield make
+    for client in clients:
+        await done(getattr(client, "aclose", client.close)())
+
+
+@pytest.fixture
+def cluster(healed_cluster):
+    return healed_cluster
+
+
+@pytest.fixture
+def url(cluster):
+    return f"redis://{','.join(cluster.servers)}"
+
+
+def mixed(pipe):
+    pipe.flushdb().set("s", "é").get("s").incr("s").hset("h", "f", 1.5).hgetall("h").ping()
+    pipe.sadd("set", "a").smembers("set").zadd("z", {"m": 1.5}).zscore("z", "m").mget([])
+    pipe.zpopmin("z").client_getname().rpush("l", memoryview(b"x")).lpop("l", 2).lpop("l", 2)
+    return pipe.type("h").incrbyfloat("f", 0.5).execute(raise_on_error=False)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+async def test_replies_are_those_of_redis_py(cluster, url, make, protocol):
+    for decodes, transaction in itertools.product([False, True], repeat=2):
+        options = {"protocol": protocol, "decode_responses": decodes, "client_name": "me"}
+        with redis.Redis(*cluster.address(1), db=2, **options) as plain:
+            expected = mixed(plain.pipeline(transaction))
+            plain.flushdb()
+            ours = await done(mixed(make(f"{url}/2", **options).pipeline(transaction)))
+            assert repr(ours) == repr(expected)
+            assert plain.exists("h")
+
+
+async def test_wrong_commands(url, make, key):
+    client = make(url, single_connection_client=True)
+    with pytest.raises(redis.DataError):
+        await done(client.set(key, None))
+    for transaction, value in ((True, None), (False, b"2")):
+        pipe = client.pipeline(transaction).incr(key).execute_command("NONSENSE").incr(key)
+        with pytest.raises(redis.ResponseError, match="NONSENSE"):
+            await done(pipe.execute())
+        assert await done(client.get(key)) == value
+
+
+async def test_lost_reply_is_no_watch_error(cluster, make, key):
+    with losing_reply(cluster.address(1), b"INCRBY") as port:
+        client = make(host="127.0.0.1", port=port)
+        pipe = client.pipeline()
+        await done(pipe.watch(key))
+        pipe.multi()
+        assert await done(pipe.incr(key).execute()) == [1]
+        await done(pipe.watch(key))
+        assert await done(client.incr(key)) == 2
+        pipe.multi()
+        with pytest.raises(redis.WatchError):
+            await done(pipe.incr(key).execute())
+
+
+async def test_scripts(cluster, make, key):
+    with losing_reply(cluster.address(1), b"lose this") as port:
+        client = make(host="127.0.0.1", port=port)
+        script = client.register_script(f"return redis.call('INCR', KEYS[1]) -- {key}")
+        assert await done(script([key])) == 1
+        assert await done(script([key], ["lose this"])) == 2
+        pipe = client.pipeline(transaction=False)
+        for _ in range(20):
+            await done(script([key], client=pipe))
+        assert await done(pipe.execute()) == list(range(3, 23))
+        failing = "redis.call('INCR', KEYS[1]) return {err = ARGV[1] .. ' it is ours'}"
+        for code in ("SESSIONEXPIRED", "NOTEXECUTED", "NOAUTH"):
+            with pytest.raises(redis.RedisError, match="it is ours"):
+                await done(client.eval(failing, 1, key, code))
+        assert await done(client.get(key)) == b"25"
+
+
+@pytest.mark.parametrize("lost", [b"NX", b"EVALSHA"])
+async def test_lock(cluster, url, make, key, lost):
+    with losing_reply(cluster.address(1), lost) as port:
+        for client in (make(url), make(host="127.0.0.1", port=port)):  # the first loads the script
+            lock = client.lock(key, timeout=HANG_S, blocking=False)
+            assert await done(lock.acquire())
+            await done(lock.release())
+
+
+@pytest.mark.long
+async def test_unknown_outcome_is_no_watch_error(cluster, make, key):
+    with losing_reply(cluster.address(1), b"INCRBY", lambda: cluster.kill(1, 2, 3)) as port:
+        pipe = make(host="127.0.0.1", port=port, retry_timeout=1, socket_timeout=HANG_S).pipeline()
+        await done(pipe.watch(key))
+        pipe.multi()
+        with pytest.raises(quorate.OutcomeUnknownError) as raised:
+            await done(pipe.incr(key).execute())
+        assert isinstance(raised.value, redis.ConnectionError)
+
+
+@pytest.mark.long
+async def test_long_pipeline_outlives_the_only_given_node(cluster, make, key):
+    with losing_reply(cluster.address(1), b"middle", lambda: cluster.kill(1)) as port:
+        pipe = make(host="127.0.0.1", port=port).pipeline(transaction=False)
+        for n in range(3000):
+            pipe.incr(key).get(key).delete("middle" if n == 1500 else "other")
+        expected = [reply for n in range(1, 3001) for reply in (n, b"%d" % n, 0)]
+        assert await done(pipe.execute()) == expected
+        assert await done(make(host="127.0.0.1", port=port).incr(key)) == 3001
+
+
+@pytest.mark.long
+async def test_frozen_node_is_left(cluster, url, make, key):
+    client = make(url, socket_timeout=1)
+    address = (await done(client.info()))["client_address"]
+    await done(client.incr(key))
+    with cluster.paused(cluster.nodes[cluster.servers.index(address)]):
+        assert await done(client.incr(key)) == 2
+    assert await done(client.incr(key)) == 3
+
+
+@pytest.mark.long
+async def test_large_values_and_replies(url, make, key):
+    client, value = make(url), os.urandom(3_000_000)
+    pipe = client.pipeline(transaction=False).set(key, value)
+    for _ in range(4):
+        pipe.append(key, "x").get(key)
+    replies = await done(pipe.getdel(key).execute())
+    assert replies[2::2] == [value + b"x" * n for n in range(1, 5)]
+    with pytest.raises(redis.ResponseError, match="exceeds"):
+        await done(client.set(key, bytes(17 * 2**20)))
+    assert await done(client.incr(key)) == 1
+
+
+async def test_new_login_replaces_one_that_is_refused(url, make):
+    """Each link began with the old password, so the new one never reached a node."""
+    admin, client = make(url), make(url)
+    for password in ("old", "new"):
+        await done(admin.execute_command(f"ACL SETUSER changing on +acl resetpass >{password}"))
+        assert await done(client.auth(password, "changing"))
+        await done(client.connection_pool.disconnect())
+    assert await done(client.acl_whoami()) in ("changing", b"changing")
+    await done(admin.acl_deluser("changing"))
+
+
+async def test_clients_share_sessions(cluster, make, key):
+    options = {"host": cluster.servers[2]}
+    for n in range(1, 21):
+        assert await done(make(**options).incr(key)) == n
+    (session,) = cluster_of(options).idle_sessions(b"default")
+    assert session.next_seq > 2
+
+
+async def test_cancelled_call_leaves_no_reply_behind(cluster, key):
+    executed, cancelled = threading.Event(), threading.Event()
+    with losing_reply(
+        cluster.address(1), b"INCRBY", lambda: executed.set() or cancelled.wait()
+    ) as port:
+        async with quorate.asyncio.Redis(
+            host="127.0.0.1", port=port, socket_timeout=HANG_S
+        ) as client:
+            task = asyncio.ensure_future(client.incr(key))
+            await asyncio.to_thread(executed.wait)
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            cancelled.set()
+            replies = await asyncio.gather(*(client.incr(key) for _ in range(10)))
+            assert sorted(replies) == list(range(2, 12))
+
+
+class Interrupting(bytes):
+    """The name of a command at which a signal arrives, such as the timeout of a job."""
+
+    def upper(self):
+        raise InterruptedError
+
+
+async def test_interrupted_transaction_is_discarded(url, make, key):
+    """The connection stayed inside MULTI: all later writes were answered QUEUED, and lost."""
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    commands = [[b"MULTI"], [b"INCR", key.encode()], [Interrupting(b"EXEC")]]
+    with pytest.raises(InterruptedError):
+        await done(client.connection.send_packed_command(commands))
+    assert await done(client.incr(key)) == 1
+
+
+async def test_disconnect_drops_transaction_and_unread_replies(url, make, key):
+    client = make(url, single_connection_client=True)
+    await done(client.ping())
+    await done(client.connection.send_command("MULTI"))
+    await done(client.connection.disconnect())
+    assert await done(client.incr(key)) == 1
+
+
+FORKS = """
+import ctypes, os, sys, quorate
+url, key = sys.argv[1:]
+clients = [quorate.Redis.from_url(url, single_connection_client=one) for one in (False, True)]
+for client in clients:
+    client.incr(key)
+child = {fork}()
+for client in clients * 10:
+    client.incr(key)
+if child:
+    os.wait()
+    print(int(client.get(key)))
+"""
+
+
+def python(program, *arguments):
+    command = [sys.executable, "-c", program, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
+def test_fork(url, key, fork):
+    """After a fork in C, both processes wrote in one session: equal writes were executed once."""
+    result = python(FORKS.format(fork=fork), url, key)
+    assert (result.stdout, result.stderr) == ("42\n", "")
+
+
+def test_error_of_a_script_is_no_failure_of_the_link(url, key):
+    """With this parser, the batch was sent again until its outcome was reported as unknown."""
+    with quorate.Redis.from_url(url, parser_class=_RESP2Parser, protocol=2) as client:
+        with pytest.raises(redis.BusyLoadingError):
+            client.eval("redis.call('INCR', KEYS[1]) return {err = 'LOADING it'}", 1, key)
+        assert client.incr(key) == 2
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(quorate.redis, redis), (quorate.redis.asyncio, redis.asyncio)]
+)
+async def test_module_takes_the_place_of_redis_py(url, key, ours, theirs):
+    client = ours.from_url(url)
+    assert await done(client.incr(key)) == 1
+    await done(getattr(client, "aclose", client.close)())
+    assert type(client) is ours.Redis is ours.StrictRedis is not theirs.Redis
+    assert (ours.WatchError, ours.ConnectionPool) == (theirs.WatchError, theirs.ConnectionPool)
+    with pytest.raises(AttributeError, match="may execute a write twice"):
+        _ = ours.Sentinel
+    assert not hasattr(ours, "__path__")  # it would import the modules of redis-py a second time
+
+
+def test_without_redis_py():
+    result = python(
+        "import sys; sys.modules['redis'] = None; from quorate import *; print(1); from quorate "
+        "import Redis"
+    )
+    assert result.stdout == "1\n"
+    assert "pip install 'quorate[redis]'" in result.stderr
+
+
+def test_threads_share_a_given_pool(cluster, key):
+    pool = redis.BlockingConnectionPool.from_url(f"redis://{cluster.servers[0]}", max_connections=3)
+    with ThreadPoolExecutor(6) as threads:
+        replies = threads.map(lambda _: quorate.Redis(connection_pool=pool).incr(key), range(60))
+        assert sorted(replies) == list(range(1, 61))
+    pool.disconnect()
+    with cluster.redis(1) as plain:
+        plain.ping()
+        with pytest.raises(ValueError, match="plain connections"):
+            quorate.Redis(connection_pool=plain.connection_pool)
+
+
+async def test_bad_options_and_no_server(make):
+    for options, text in (
+        ({"host": "a:b"}, "not a port"),
+        ({"retry_timeout": 0}, "above 0"),
+        ({"unix_socket_path": "socket"}, "Unix"),
+    ):
+        with pytest.raises(ValueError, match=text):
+            make(**options)
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        with pytest.raises(quorate.NotExecutedError, match=r"not executed .* 0\.05 s"):
+            await done(
+                make(f"redis://127.0.0.1:{deaf.getsockname()[1]}?retry_timeout=0.05").incr("n")
+            )
+
+
+def test_no_host_is_this_machine():
+    """Programs write `host=os.getenv("REDIS_HOST")`, and redis-py accepts None."""
+    assert cluster_of({"host": None, "port": 7400}).given == ("localhost:7400",)
+
+
+@pytest.mark.long
+async def test_tls_and_passwords(tmp_path, make):
+    with LocalCluster.create(tmp_path, secure=True) as cluster:
+        cluster.start()
+        await cluster.wait_until_serving()
+        host, tls = cluster.servers[0], {"ssl_ca_certs": str(cluster.tls_dir / "ca.crt")}
+        admin = make(host=host, password=cluster.access.password, ssl=True, **tls)
+        await done(admin.execute_command("ACL SETUSER app on >secret +incrby ~n"))
+        for client, error, text in (
+            (make(f"rediss://{host}", **tls), redis.AuthenticationError, "(?i)authenticat"),
+            (make(f"rediss://app:wrong@{host}", **tls), redis.AuthenticationError, "invalid"),
+            (make(f"rediss://app:secret@{host}"), redis.ConnectionError, "^Error 1 connecting"),
+            (make(f"redis://app:secret@{host}"), redis.RedisError, "only TLS"),
+        ):
+            with pytest.raises(error, match=text):
+                await done(client.incr("n"))
+        app = make(f"rediss://app:secret@{host}", **tls)
+        assert await done(app.incr("n")) == 1
+        await done(app.reset())  # it has the login of its options again
+        cluster.kill(1)
+        assert await done(app.incr("n")) == 2
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            await done(app.incr("other"))
+
+
+# --------------------------------------------------------------------- the counter
+
+
+def count_100(client):
+    """Returns the value after each of 100 increments."""
+
+    def add_one(pipe):
+        pipe.multi()
+        pipe.incr("counter").incr(own)
+
+    own = f"thread:{threading.get_ident()}"
+    values = [client.incr("counter") for _ in range(25)]
+    values += [client.transaction(add_one, own)[0] for _ in range(5)]
+    for length, transaction in ((20, True), (50, False)):
+        pipe = client.pipeline(transaction)
+        for _ in range(length):
+            pipe.incr("counter")
+        values += pipe.execute()
+    assert values == sorted(values)
+    return values
+
+
+@contextlib.contextmanager
+def killed_in_turn(cluster):
+    ended, kills = threading.Event(), []
+
+    def kill():
+        for node in itertools.takewhile(
+            lambda _: not ended.is_set(), itertools.cycle(cluster.nodes)
+        ):
+            cluster.kill(node)
+            kills.append(node)
+            cluster.restart(node)
+            cluster.wait_until_caught_up()
+
+    with ThreadPoolExecutor(1) as thread:
+        killing = thread.submit(kill)
+        try:
+            yield
+        finally:
+            ended.set()
+            killing.result()
+            print(f"{len(kills)} nodes were killed")
+
+
+@pytest.mark.load
+@pytest.mark.parametrize(
+    "total",
+    [pytest.param(10_000, marks=pytest.mark.long), pytest.param(100_000, marks=pytest.mark.soak)],
+)
+def test_counter_while_nodes_are_killed(start_cluster, total):
+    cluster = start_cluster()
+    with quorate.Redis(*cluster.address(1), retry_timeout=HANG_S) as client:
+        client.set("counter", 0)
+        with killed_in_turn(cluster), ThreadPoolExecutor(4) as threads:
+            values = sorted(itertools.chain(*threads.map(count_100, [client] * (total // 100))))
+        assert values == list(range(1, total + 1))
+        assert int(client.get("counter")) == total

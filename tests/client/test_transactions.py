@@ -1,0 +1,149 @@
+"""When a transaction of a Clerk runs again, and when its result counts."""
+
+import asyncio
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.client.clerk.transactions import run_async_transaction, run_transaction
+from quorate.client.core.errors import CommandError
+
+
+class Store:
+    """A server's part in a transaction.
+
+    Attributes:
+        writes: what another client writes before each of the next operations, as dicts.
+    """
+
+    def __init__(self, **values):
+        self.values = {key.encode(): value for key, value in values.items()}
+        self.writes = []
+        self.requests = []
+        self._index = 1
+        self._changed = {}
+
+    def execute(self, operation):
+        if self.writes:
+            self._write({key.encode(): value for key, value in self.writes.pop(0).items()})
+        self.requests.append(b" ".join(operation.arguments).decode())
+        return operation.result_of(self._reply(*operation.arguments))
+
+    def _write(self, values):
+        self._index += 1
+        self.values |= values
+        self._changed |= dict.fromkeys(values, self._index)
+
+    def _reply(self, name, *words):
+        if name == b"QUORATE.READ":
+            return [self._index, [self.values.get(key) for key in words]]
+        rest = iter(words)
+        for _ in range(int(next(rest))):
+            index, _, key = (next(rest) for _ in range(3))
+            if self._changed.get(key, 0) > int(index):
+                return None
+        commands = [[next(rest) for _ in range(int(length))] for length in rest]
+        self._write({key: value for _, key, value in commands})
+        return [b"OK"] * len(commands)
+
+
+class Awaited:
+    """A `Transaction` with the methods of an `AsyncTransaction`, for functions that suit both."""
+
+    def __init__(self, transaction):
+        self._transaction = transaction
+        self.put = transaction.put
+        self.delete = transaction.delete
+
+    async def get(self, key):
+        return self._transaction.get(key)
+
+
+def blocking(store, change):
+    return run_transaction(lambda t: asyncio.run(change(Awaited(t))), store.execute)
+
+
+def concurrent(store, change):
+    async def execute(operation):
+        return store.execute(operation)
+
+    return asyncio.run(run_async_transaction(change, execute))
+
+
+both = pytest.mark.parametrize("transact", [blocking, concurrent])
+
+
+async def add_1(t):
+    total = int(await t.get("n") or 0) + 1
+    t.put("n", str(total))
+    return total
+
+
+async def read_both(t):
+    return await t.get("a"), await t.get("b")
+
+
+async def fail_with_both(t):
+    raise LookupError(*await read_both(t))
+
+
+@both
+def test_change_runs_again_if_key_has_changed(transact):
+    store = Store()
+    store.writes = [{}, {"n": b"5"}, {"other": b"1"}, {"other": b"2"}]
+    assert transact(store, add_1) == 6
+    assert store.values[b"n"] == b"6"
+    assert [request.split()[0] for request in store.requests] == [
+        "QUORATE.READ",
+        "QUORATE.EXEC",
+    ] * 2
+
+
+@both
+def test_exception_writes_nothing(transact):
+    async def change(t):
+        t.put("n", "1")
+        raise LookupError(await t.get("n"))
+
+    store = Store()
+    with pytest.raises(LookupError, match="1"):
+        transact(store, change)
+    assert store.requests == []
+
+
+@both
+def test_refusal_is_final(transact):
+    async def change(t):
+        await read_both(t)
+        raise CommandError("WRONGTYPE")
+
+    store = Store()
+    store.writes = [{"a": b"1"}, {"a": b"2"}]
+    with pytest.raises(CommandError):
+        transact(store, change)
+
+
+@both
+@given(st.lists(st.integers(0, 2), max_size=9))
+def test_result_belongs_to_one_instant(transact, numbers):
+    """Another client always gives both keys the same value."""
+    for change in (read_both, fail_with_both):
+        store = Store(a=b"0", b=b"0")
+        store.writes = [{"a": b"%d" % n, "b": b"%d" % n} for n in numbers]
+        try:
+            a, b = transact(store, change)
+        except LookupError as error:
+            a, b = error.args
+        assert a == b
+
+
+async def change_async(_):
+    return None
+
+
+def test_function_of_the_wrong_kind():
+    with pytest.raises(TypeError, match="`AsyncClerk` takes an async one"):
+        run_transaction(change_async, None)
+    with pytest.raises(TypeError, match="`Clerk` takes a plain one"):
+        asyncio.run(run_async_transaction(lambda _: None, None))

@@ -1,0 +1,43 @@
+"""Writes docs/reference/commands.md: `python -m tests.house.commands_page`."""
+
+from pathlib import Path
+
+from quorate.kv.catalogue import FAMILIES
+from quorate.kv.table.definition import Command, Family
+
+INTRODUCTION = """\
+# Commands on data
+
+These commands read and change the data of the cluster. They are those of Redis, with its replies
+and errors. [Client protocol](protocol.md) has the others, transactions, and what holds for all of
+them.
+
+<!-- `python -m tests.house.commands_page` writes this page from the definitions. -->
+
+A cluster that began with an earlier release lacks the commands marked with a later *level* until
+you [raise its level](upgrade.md). At level 1, `SET` has no options.
+"""
+
+
+def row(command: Command) -> str:
+    """Returns the line of a command in its table."""
+    syntax = command.syntax.text.replace("|", "\\|")
+    mark = "" if command.level == 1 else f" *Level {command.level}.*"
+    return f"| `{syntax}` | {command.summary}{mark} |"
+
+
+def table(family: Family) -> str:
+    """Returns the part of the page on a family."""
+    rows = "\n".join(row(command) for _, command in sorted(family.commands.items()))
+    return f"\n## {family.title}\n\n| command | what it does |\n|---|---|\n{rows}\n"
+
+
+def page() -> str:
+    """Returns the whole page."""
+    return INTRODUCTION + "".join(map(table, FAMILIES))
+
+
+PATH = Path(__file__).parents[2] / "docs/reference/commands.md"
+
+if __name__ == "__main__":
+    PATH.write_text(page(), "utf-8")

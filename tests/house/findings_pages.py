@@ -1,0 +1,119 @@
+"""Writes alert rules and docs/reference/findings.md: `python -m tests.house.findings_pages`."""
+
+import json
+from pathlib import Path
+
+from quorate.node.findings.catalogue import FAMILIES, FINDINGS
+from quorate.node.findings.definition import Finding
+
+ROOT = Path(__file__).parents[2]
+NOTE = "`python -m tests.house.findings_pages` writes the rest from src/quorate/node/findings."
+PENDING = {"critical": "1m", "warning": "2m", "notice": "1h"}
+"""How long a finding lasts before its alert fires."""
+STORED_BYTES = "quorate_snapshot_size_bytes + quorate_log_size_bytes"
+RELEASED = {
+    "no-leader": ("quorate_raft_has_leader == 0", "1m"),
+    "follower-silent": ("quorate_raft_follower_in_touch == 0", "2m"),
+    "follower-lagging": ("quorate_raft_follower_lag_entries > 10000", "5m"),
+    "slow-disk": (
+        "histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1",
+        "10m",
+    ),
+    "disk-filling": (
+        f"quorate_disk_free_bytes < 2 * ({STORED_BYTES}) + 2 ^ 28",
+        "5m",
+    ),
+    "snapshot-failed": ("quorate_snapshot_failed == 1", "1m"),
+    "snapshot-lost": ("quorate_snapshot_lost == 1", "5m"),
+    "archive-behind": ("quorate_archive_lag_seconds > 60", "5m"),
+    "near-maxmemory": ("quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9", "5m"),
+    "connections-refused": ("increase(quorate_refused_connections_total[10m]) > 0", "0s"),
+    "certificate-expiring": (
+        "quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400",
+        "0s",
+    ),
+}
+"""Query and pending time of the alerts of release 0.2.0; its nodes report no findings."""
+ABOUT_MEMBERS = ("follower-", "member-")
+"""Findings with these prefixes have the label `member`."""
+DETAILS = {
+    "limit-reached": ("increase(quorate_limit_refusals_total[10m]) > 0", "limit"),
+    "certificate-expiring": (RELEASED["certificate-expiring"][0], "subject"),
+}
+"""A query with labels that tell the cases of a finding apart, and the label for the summary."""
+
+
+def alert_name(finding: Finding) -> str:
+    return "Quorate" + finding.name.title().replace("-", "")
+
+
+def sentence(clause: str) -> str:
+    return f"{clause[0].upper()}{clause[1:]}."
+
+
+def query(name: str) -> str:
+    text = f'quorate_finding{{name="{name}"}} == 1'
+    if name.startswith(ABOUT_MEMBERS):
+        text = f'quorate_member_finding{{name="{name}"}} == 1'
+    if name == "member-unreachable":  # a member that is down has an alert already
+        text += " unless on (job, member) quorate_raft_follower_in_touch == 0"
+    if name in DETAILS:
+        text = f"{DETAILS[name][0]} and on (job, instance) {text}"
+    if name in RELEASED:
+        text = f"({text}) or ({RELEASED[name][0]} unless on (job, instance) quorate_finding)"
+    return text
+
+
+def rule(finding: Finding) -> str:
+    name, place = finding.name, "{{ $labels.instance }}"
+    if name.startswith(ABOUT_MEMBERS):
+        place += ", about member {{ $labels.member }}"
+    if name in DETAILS:
+        place += f", about {{{{ $labels.{DETAILS[name][1]} }}}}"
+    return f"""
+      - alert: {alert_name(finding)}
+        expr: {query(name)}
+        for: {RELEASED[name][1] if name in RELEASED else PENDING[finding.severity]}
+        labels: {{severity: {finding.severity}}}
+        annotations:
+          summary: {json.dumps(f"{place}: {finding.cause}.")}
+          action: {json.dumps(sentence(finding.action))}
+"""
+
+
+def row(finding: Finding) -> str:
+    effects = {
+        "serving": finding.prevents_serving,
+        "restart": finding.prevents_restart,
+        "failover": finding.prevents_failover,
+    }
+    prevents = ", ".join(effect for effect, is_prevented in effects.items() if is_prevented)
+    cells = (f"`{finding.name}`", finding.severity, finding.cause, finding.action, prevents)
+    return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
+
+
+def current_texts() -> dict[Path, str]:
+    """Returns each file as it should be: its own beginning, and the generated rest."""
+    heading = "| name | severity | meaning | what to do | prevents |\n|---|---|---|---|---|\n"
+    generated = {
+        ROOT / "deploy/monitoring/alerts.yml": (
+            f"  # {NOTE}\n",
+            "  - name: quorate-findings\n    rules:" + "".join(map(rule, FINDINGS)),
+        ),
+        ROOT / "docs/reference/findings.md": (
+            f"<!-- {NOTE} -->\n",
+            "".join(
+                f"\n### {title}\n\n{heading}{''.join(map(row, family.findings))}"
+                for title, family in FAMILIES.items()
+            ),
+        ),
+    }
+    return {
+        path: path.read_text().partition(mark)[0] + mark + rest
+        for path, (mark, rest) in generated.items()
+    }
+
+
+if __name__ == "__main__":
+    for path, text in current_texts().items():
+        path.write_text(text)

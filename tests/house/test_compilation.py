@@ -1,0 +1,135 @@
+"""The compiled core does what its source does, and never runs in place of a changed source."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from quorate.compilation import IS_COMPILED, advice_on_speed
+from quorate.kv.formats.entries import Request, encode_request
+from quorate.kv.machine import KeyValueMachine
+from quorate.node.requests.results import encode_write_reply
+
+ROOT = Path(__file__).parents[2]
+LIVES = """
+import sys
+from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.runner import simulate
+
+for seed in range(1, 4):
+    result = simulate(RunOptions(seed=seed, seconds=3, **dict.fromkeys(sys.argv[1:], True)))
+    assert result.failure is None, result.failure
+    print(result.report, result.faults)
+"""
+LOADED = """
+from quorate import compilation
+from quorate.raft import core
+
+print(compilation.BUILD, core.__file__[-3:], *compilation.advice_on_speed())
+"""
+
+
+def python(*arguments, cwd=None, **variables):
+    return subprocess.run(
+        [sys.executable, *arguments],
+        env={**os.environ, **variables},
+        cwd=cwd,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+def output(program, *arguments, **variables):
+    ended = python("-c", program, *arguments, **variables)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout
+
+
+@pytest.mark.compiled
+@pytest.mark.parametrize("options", [[], ["churn"], ["upgrade"]])
+def test_a_seed_gives_the_same_life_on_both_builds(options):
+    assert output(LIVES, *options) == output(LIVES, *options, QUORATE_COMPILE="0")
+
+
+@pytest.mark.compiled
+def test_the_variable_chooses_the_source():
+    assert output(LOADED).startswith("compiled .so")
+    assert output(LOADED, QUORATE_COMPILE="0").startswith("interpreted .py")
+
+
+@pytest.mark.compiled
+@pytest.mark.parametrize("changed", ["kv/machine.py", "compiled.json"])
+def test_the_source_runs_after_a_change(tmp_path, changed):
+    shutil.copytree(ROOT / "src/quorate", tmp_path / "quorate")
+    assert output(LOADED, PYTHONPATH=str(tmp_path)).startswith("compiled .so")
+    with (tmp_path / "quorate" / changed).open("a") as file:
+        file.write("# changed\n")
+    said = output(LOADED, PYTHONPATH=str(tmp_path))
+    assert said.startswith("interpreted .py")
+    assert "run `make compile` again" in said
+
+
+def test_only_an_interpreted_core_is_reported():
+    assert any("core is interpreted" in line for line in advice_on_speed()) != IS_COMPILED
+
+
+@pytest.mark.compiled
+@pytest.mark.parametrize(
+    ("source", "error"),
+    [
+        ("import msgspec\nclass Point(msgspec.Struct): ...", "move Point to a module"),
+        ("rest = memoryview(b'ab')[int(input()) :]", "move the call out of the slice"),
+        ("squares = (n * n for n in range(3))", "would differ from its source"),
+    ],
+)
+def test_code_that_would_change_its_meaning_is_not_compiled(tmp_path, source, error):
+    (tmp_path / "pyproject.toml").write_text('[tool.quorate.compiled]\nkv = ["new"]')
+    (tmp_path / "src/quorate/kv").mkdir(parents=True)
+    (tmp_path / "src/quorate/kv/new.py").write_text(source)
+    ended = python(ROOT / "setup.py", "build_ext", cwd=tmp_path, QUORATE_COMPILE="1")
+    assert ended.returncode == 1
+    assert error in ended.stderr
+
+
+@pytest.mark.parametrize(
+    "variables", [{"QUORATE_COMPILE": "0"}, {"QUORATE_COMPILE": "", "CC": "no-such-compiler"}]
+)
+def test_a_wheel_needs_no_compiler(variables):
+    program = "import quorate_build; print(quorate_build.get_requires_for_build_wheel())"
+    assert output(program, PYTHONPATH=str(ROOT / "src"), **variables) == "[]\n"
+
+
+def test_wheels_are_built_by_the_compiler_that_is_tested():
+    compiler = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["quorate"]["compiler"]
+    assert compiler in (ROOT / "constraints.txt").read_text().splitlines()
+
+
+@pytest.mark.compiled
+def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
+    ignored = shutil.ignore_patterns(".*", "build", "tests", "*.egg-info", "__pycache__")
+    checkout = shutil.copytree(ROOT, tmp_path / "checkout", ignore=ignored)
+    build = "import runpy, sys; runpy.run_path('src/quorate_build.py')[sys.argv[1]](sys.argv[2])"
+    output(build, "build_sdist", tmp_path, cwd=checkout)
+    subprocess.run(["tar", "-xf", *tmp_path.glob("*.tar.gz")], cwd=tmp_path, check=True)
+    (unpacked,) = tmp_path.glob("quorate-*/")
+    output(build, "build_wheel", tmp_path, cwd=unpacked, CC="false", QUORATE_COMPILE="")
+    with zipfile.ZipFile(*tmp_path.glob("*-none-any.whl")) as wheel:
+        assert "quorate/raft/core.py" in wheel.namelist()
+        assert not [name for name in wheel.namelist() if name.endswith((".so", "compiled.json"))]
+
+
+def test_large_counters_leak_no_memory():
+    machine = KeyValueMachine()
+    machine.enter(index=1, date_ms=1, level=2)
+    machine.apply(encode_request(Request(0, "", [b"SET", b"n", b"%d" % 2**62])))
+    increment = encode_request(Request(0, "", [b"INCR", b"n"]))
+    before = sys.getallocatedblocks()
+    for n in range(1, 10_000):
+        assert encode_write_reply(machine.apply(increment), 2) == b":%d\r\n" % (2**62 + n)
+    assert sys.getallocatedblocks() - before < 5_000

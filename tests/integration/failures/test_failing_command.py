@@ -1,0 +1,120 @@
+"""A command raises on every node, and the steps of docs/operate/failing-command.md pass it."""
+
+import contextlib
+import re
+import shlex
+import subprocess
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from tests.deploy.deployments import DOCS
+from tests.faults.failing_command import HALF, PROGRAM
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import Machines
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+def printed_steps():
+    """Returns the commands of each block in the page's steps."""
+    section = (DOCS / "failing-command.md").read_text().split("\n## The steps\n")[1]
+    blocks = re.findall(r"```sh\n(.*?)\n *```", section.split("\n## ")[0], re.DOTALL)
+    return [block.replace("\\\n", "").splitlines() for block in blocks]
+
+
+def words_on(machine, line, leader=None):
+    """Returns a line of the page for a machine. The page's node 2 is the recovered one."""
+    leader = leader or machine
+    line = re.sub(r"--id \d", f"--id {machine.node}", line)
+    for printed, real in {
+        "/var/lib/quorate": str(machine.data_dir),
+        "10.0.0.1:7001": machine.client,
+        "10.0.0.1:8001": machine.peer,
+        "10.0.0.2:7001": leader.client,
+        "10.0.0.2:8001": leader.peer,
+    }.items():
+        line = line.replace(printed, real)
+    return shlex.split(line)
+
+
+def run(words, status=0):
+    words = [*PROGRAM, *words[1:]] if words[0] == "quorate" else words
+    ended = subprocess.run(words, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert ended.returncode == status, ended.stderr
+    return ended.stdout + ended.stderr
+
+
+def serve(machine, words):
+    assert words[:2] == ["quorate", "serve"]
+    machine.start(*words[2:])
+
+
+def client_of(machine):
+    return redis.Redis(port=machine.port, retry=Retry(NoBackoff(), 0), socket_timeout=HANG_S)
+
+
+def stop_cluster(nodes):
+    """Writes, and sends the command until all nodes have failed in it; returns their last lines."""
+    with client_of(nodes[0]) as client:
+        client.rpush("list", "before the snapshot")
+        client.execute_command("QUORATE.SNAPSHOT")
+        client.rpush("list", "before")
+        pipeline = client.pipeline(transaction=False).rpush("list", "beside")
+        with contextlib.suppress(redis.RedisError):
+            pipeline.setrange("poison", 0, "secret").rpush("list", "behind").execute()
+
+    def have_all_failed():
+        for node in nodes:  # a follower applies it only when a leader says that it is committed
+            if not node.is_running:
+                node.kill()
+                node.start()
+        return all(" fails: " in node.log for node in nodes)
+
+    eventually(have_all_failed, "all nodes fail")
+    for node in nodes:
+        node.kill()
+    return [re.findall("quorate: error: (.*)", node.log)[0] for node in nodes]
+
+
+def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
+    (verify,), (look,), (recover,), (start,), (move, join, add) = printed_steps()
+    with Machines(tmp_path, PROGRAM) as machines:
+        nodes = machines.found(3)
+        last_lines = stop_cluster(nodes)
+        place = re.search(r"--skip (\S+)`", run(words_on(nodes[0], verify), status=1))[1]
+        for node, line in zip(nodes, last_lines, strict=True):
+            assert line.startswith(f"command {place} (SETRANGE on 'poison' in database 0) fails: ")
+            assert line.endswith(f"--data-dir {node.data_dir} --id {node.node} --skip {place}`")
+            assert "secret" not in node.log
+
+        def last_entry(node):
+            found = re.search(r"last entry: term (\d+), index (\d+)", run(words_on(node, look)))
+            return int(found[1]), int(found[2])
+
+        *others, chosen = sorted(nodes, key=last_entry)
+        run(words_on(chosen, recover.replace("1207:2", place)))
+        serve(chosen, words_on(chosen, start))
+        machines.wait_until_serving([chosen])
+        for node in others:
+            run(words_on(node, move))
+            serve(node, words_on(node, join, chosen))
+            run(words_on(node, add, chosen))
+        chosen.stop()
+        machines.wait_until_serving(others)
+        with client_of(others[0]) as client:
+            kept = client.lrange("list", 0, -1)
+            assert kept[:3] == [b"before the snapshot", b"before", b"beside"]
+            assert kept[3:] in ([b"behind"], []), "it may not have reached the log"
+            assert client.exists("poison", HALF) == 0
+            assert client.set("new", "write")
+
+
+def test_a_node_without_any_memory_left_still_names_the_command(tmp_path):
+    with Machines(tmp_path, PROGRAM) as machines:
+        (node,) = machines.found(1)
+        with client_of(node) as client, pytest.raises(redis.RedisError):
+            client.setrange("poison", 0, "memory")
+        assert node.wait() == 1
+        assert "on 'poison' in database 0) fails: MemoryError" in node.log.splitlines()[-1]

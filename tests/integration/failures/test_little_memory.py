@@ -1,0 +1,57 @@
+"""Nodes with default settings, in processes that may use little memory."""
+
+import shutil
+import subprocess
+
+import pytest
+from tests.fuzz.small_nodes import live
+from tests.support.cluster import Cluster, Connection
+from tests.support.eventually import eventually
+from tests.support.running import QUORATE
+
+from quorate.runtime.net.local_ports import free_ports
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+needs_prlimit = pytest.mark.skipif(not shutil.which("prlimit"), reason="needs prlimit")
+
+
+@needs_prlimit
+def test_large_calls_end_no_node_and_it_restarts_in_the_same_memory(tmp_path):
+    live(5, tmp_path, steps=30)
+
+
+def test_a_full_node_serves_reads_and_deletions_after_a_restart(tmp_path):
+    with Cluster(tmp_path, nodes=1, serve_options=("--memory=160MiB",)) as cluster:
+        cluster.start()
+        with Connection(cluster.address(1)) as client:
+            replies = [client.call("SET", key, bytes(10**6)) for key in range(30)]
+        assert replies[19] == b"OK"
+        assert replies[-1].code == "OOM"
+        cluster.kill(1)
+        cluster.restart(1)
+        with Connection(cluster.address(1)) as client:
+            assert client.call("GET", 19) == bytes(10**6)
+            assert client.call("DEL", *range(10)) == 10
+            assert client.call("SET", "k", "v") == b"OK"
+            assert client.call("CONFIG", "SET", "maxmemory", 0) == b"OK"
+        assert "it may use 160 MiB of memory (--memory)" in cluster.log(1)
+        eventually(lambda: "CONFIG SET maxmemory 22mb" in cluster.log(1), "the node warns")
+
+
+def test_a_restored_cluster_gets_a_limit_for_its_own_node(tmp_path):
+    with Cluster(tmp_path / "old", nodes=1, serve_options=("--memory=8GiB",)) as old:
+        old.start()
+        with Connection(old.address(1)) as client:
+            assert client.call("SET", "k", "v") == b"OK"
+    port, peer = free_ports(2)
+    node = ["--id=1", f"--data-dir={tmp_path / 'new'}"]
+    node += [f"--client=127.0.0.1:{port}", f"--peer=127.0.0.1:{peer}"]
+    restore = [*QUORATE, "restore", old.local.data_dir(1), "--cluster-id=new", *node]
+    subprocess.run(restore, check=True, capture_output=True)
+    serve = [*QUORATE, "serve", "--memory=160MiB", "--stop-with-stdin", *node]
+    with subprocess.Popen(serve, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stderr is not None
+        assert any(b"became leader" in line for line in process.stderr)
+        with Connection(("127.0.0.1", port)) as client:
+            assert client.call("SETRANGE", "k", 50_000_000, "x").code == "OOM"
+        process.communicate()

@@ -1,0 +1,64 @@
+"""Looks for a finding of a real node where an operator would: `explain`, log and metrics."""
+
+import re
+import subprocess
+import sys
+
+from tests.support.eventually import HANG_S, eventually
+
+
+class Observer:
+    """Watches one node.
+
+    Args:
+        server: its client address.
+        read_log: returns its log.
+        options: what commands need to log in there.
+    """
+
+    def __init__(self, server, read_log, options=()):
+        self._options = ("--servers", server, *options)
+        self._read_log = read_log
+
+    @classmethod
+    def of(cls, cluster, node):
+        return cls("{}:{}".format(*cluster.address(node)), lambda: cluster.log(node))
+
+    def run(self, *words, text=""):
+        command = [sys.executable, "-m", "quorate", *words, *self._options]
+        return subprocess.run(
+            command, input=text, capture_output=True, text=True, timeout=HANG_S, check=False
+        )
+
+    def sees(self, name):
+        """Waits for a finding, and returns what `explain` prints."""
+        eventually(lambda: self._open_in_log(name) > 0, f"the log reports {name}")
+        assert self._metric(name) == 1
+        explained = self.run("explain").stdout
+        assert name in explained
+        assert "nothing is wrong" not in explained
+        return explained
+
+    def sees_end(self, name, meanwhile=lambda: None):
+        """Waits until a finding has ended, and returns what `explain` prints."""
+
+        def has_ended():
+            meanwhile()
+            return self._open_in_log(name) == 0
+
+        eventually(has_ended, f"the log reports the end of {name}")
+        assert self._metric(name) == 0
+        return eventually(lambda: self._explained_without(name), f"explain omits {name}")
+
+    def _explained_without(self, name):
+        explained = self.run("explain").stdout  # other nodes may report it a moment longer
+        return None if name in explained else explained
+
+    def _open_in_log(self, name):
+        of_this_process = self._read_log().rpartition(" serves clients on ")[2]
+        ended = re.findall(rf"finding {name}(?: \(.*\))? has ended", of_this_process)
+        return of_this_process.count(f"finding {name}: ") - len(ended)
+
+    def _metric(self, name):
+        metrics = self.run("shell", text="QUORATE.METRICS\n").stdout
+        return int(re.search(rf"quorate_finding{{name=\W+{name}\W[^}}]*}} (\d)", metrics)[1])

@@ -1,0 +1,140 @@
+"""Findings about leader and members, each from its beginning to its end; and no false alarm."""
+
+import contextlib
+import signal
+import threading
+
+import pytest
+import redis
+from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
+from tests.integration.findings.impatient import impatient
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import HANG_S, eventually
+from tests.support.machines import Machines
+
+from quorate.testing.torture.proxies import Proxy
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+def wait_until_well(machine):
+    eventually(lambda: "nothing is wrong" in observe(machine).run("explain").stdout, "all is well")
+
+
+def test_lines_that_are_slow_or_cut(tmp_path):
+    with FaultyMachines(tmp_path) as machines:
+        leader, one, other = machines.start()
+        machines.change_line(leader, one, lambda proxy: setattr(proxy, "delay_s", 1.6))
+        machines.change_line(other, one, Proxy.block)
+        machines.change_line(other, one, Proxy.disconnect)
+        observe(leader).sees("follower-slow")
+        observe(other).sees("member-unreachable")
+        machines.change_line(leader, one, Proxy.reset)
+        machines.change_line(other, one, Proxy.reset)
+        observe(leader).sees_end("follower-slow")
+        observe(other).sees_end("member-unreachable")
+
+        wait_until_well(leader)
+
+        # The disk was quick, so the sync hangs on the event loop, and the node can only log it.
+        with connect(leader) as client:
+
+            def is_silent():
+                set_disk(one)
+                for _ in range(200):
+                    client.call("INCR", "n")
+                set_disk(one, sync_delay_s=HANG_S)
+                client.call("INCR", "n")
+                return one.status() is None
+
+            eventually(is_silent, "the node hangs")
+        assert "its disk does not hang" in observe(leader).sees("follower-silent")
+        observe(leader).sees("no-spare-voter")
+        eventually(lambda: "finding disk-hangs: " in one.log, "the node logs the hang")
+        set_disk(one)
+        observe(one).sees_end("disk-hangs")
+        observe(leader).sees_end("follower-silent")
+        observe(leader).sees_end("no-spare-voter")
+        wait_until_well(leader)
+
+        def count_losses():
+            return next(link.losses for link in leader.status().links if link.to == one.node)
+
+        while (losses := count_losses()) < 5:
+            eventually(lambda: all(link.is_up for link in leader.status().links), "it is back")
+            machines.change_line(leader, one, Proxy.disconnect)
+            eventually(lambda: count_losses() > losses, "the connection is lost")
+        observe(leader).sees("member-flapping")
+        with connect(leader) as client:
+            metrics = client.call("QUORATE.METRICS").decode()
+        assert f'member_finding{{name="member-flapping",member="{one.node}"}} 1' in metrics
+        machines.remove(one)
+        observe(leader).sees_end("member-flapping")
+
+
+def test_nodes_that_are_lost_or_move(tmp_path):
+    with Machines(tmp_path, impatient()) as machines:
+        one, two, three = machines.found(3)
+        three.kill()
+        assert "nothing is wrong" not in observe(one).run("explain").stdout
+        three.lose_data()
+        two.signal(signal.SIGSTOP)
+        three.start(f"--join={one.client}")
+        observe(one).sees("no-leader")
+        assert "quorate member rejoin" in observe(one).sees("member-refused")
+        two.signal(signal.SIGCONT)
+        observe(one).sees_end("no-leader")
+        machines.member("rejoin", three.client)
+        observe(one).sees_end("member-refused")
+
+        three.stop()
+        three.move()
+        three.start()
+        machines.wait_until_up(three)
+        observe(three).sees("address-outdated")
+        machines.member("set-address", 3, three.client, three.peer)
+        observe(three).sees_end("address-outdated")
+        wait_until_well(one)
+
+
+@contextlib.contextmanager
+def writing(machines):
+    """Writes through each node, as long as it runs."""
+    stop = threading.Event()
+
+    def write(port):
+        with redis.Redis(port=port, retry=None) as client:
+            while not stop.wait(0.002):
+                with contextlib.suppress(redis.RedisError):
+                    client.set("key", bytes(2000))
+
+    threads = [threading.Thread(target=write, args=(machine.port,)) for machine in machines]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+
+
+def test_ordinary_life_raises_no_alarm(tmp_path):
+    """Under load, `explain` never said "nothing is wrong": some entries are always on their way."""
+    options = (*PATIENT_FOLLOWERS, "--max-raft-state=100000")  # so that restarts need snapshots
+    with Machines(tmp_path, serve_options=options) as machines:
+        nodes = machines.found(3)
+        with writing(nodes):
+            wait_until_well(nodes[0])
+            for _ in range(3):
+                assert "nothing is wrong" in observe(nodes[0]).run("explain").stdout
+            with connect(nodes[0]) as client:
+                assert client.call("EVAL", "for i = 1, 2e7 do end return 1", 0) == 1
+            for node in nodes:
+                node.stop()
+                node.start()
+                machines.wait_until_following(node)
+                wait_until_well(node)
+        for node in nodes:
+            assert " finding " not in node.log
+            assert all(link.losses <= 1 for link in node.status().links)

@@ -1,0 +1,52 @@
+"""Findings about memory and the other limits, each from its beginning to its end."""
+
+from contextlib import ExitStack
+
+import pytest
+from tests.integration.findings.observer import Observer
+from tests.support.cluster import Cluster
+
+pytestmark = pytest.mark.processes
+
+
+def test_memory_unprotected(tmp_path):
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.start()
+        observer = Observer.of(cluster, 1)
+        with cluster.redis(1) as client:
+            client.set("key", "value")
+            client.config_set("maxmemory", 0)
+            assert "run `CONFIG SET maxmemory " in observer.sees("memory-unprotected")
+            client.config_set("maxmemory", "20mb")
+            assert "nothing is wrong" in observer.sees_end("memory-unprotected")
+
+
+@pytest.mark.long
+def test_limits_that_are_near_or_reached(tmp_path):
+    options = ("--memory=96MiB", "--max-connections=20")
+    with Cluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as crowd:
+        cluster.start()
+        observer = Observer.of(cluster, 1)
+        with cluster.connect(1) as client:
+            client.call("SET", "key", bytes(1_000_000))
+            client.call("CONFIG", "SET", "maxmemory", 1_050_000)
+            observer.sees("near-maxmemory")
+            client.call("SET", "other", bytes(1_000_000))
+            client.call("SET", "third", bytes(1_000_000))
+            client.call("EVAL", "return string.rep('x', 2^30)", 0)
+            with crowd:
+                for _ in range(20):
+                    crowd.enter_context(cluster.connect(1)).call("PING")
+            assert "at the limit `maxmemory`, last " in observer.sees("limit-reached")
+            observer.sees("connections-refused")
+            client.call("CONFIG", "RESETSTAT")
+            client.call("CONFIG", "SET", "maxmemory", 0)
+            observer.sees_end("near-maxmemory")
+            observer.sees_end("limit-reached")
+            observer.sees_end("connections-refused")
+
+            for _ in range(70):
+                client.call("RPUSH", "list", bytes(1_000_000))
+            observer.sees("memory-filling")
+            client.call("FLUSHALL")
+            observer.sees_end("memory-filling")

@@ -1,0 +1,59 @@
+"""A `List` behaves as a list of Python does."""
+
+import tracemalloc
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.kv.data.list_value import List
+
+sizes = st.sampled_from([0, 1, 2, 63, 64, 65, 127, 128, 129, 256, 700])
+changes = st.tuples(
+    st.sampled_from(["push", "drop", "replace"]), st.booleans(), st.integers(0, 2000), sizes, sizes
+)
+
+
+@given(st.lists(changes, min_size=5, max_size=25))
+def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes):
+    ours, twin = List(), []
+    for turn, (name, is_left, position, removed, added) in enumerate(changes):
+        walk, copy, before = ours.walk(), ours.copy(), twin.copy()
+        new = [b"%d.%d" % (turn, number) for number in range(added)]
+        if name == "push" or not twin:
+            ours.push(new, is_left=is_left)
+            twin = new[::-1] + twin if is_left else twin + new
+        elif name == "drop":
+            count = min(removed, len(twin))
+            ours.drop(count, is_left=is_left)
+            twin = twin[count:] if is_left else twin[: len(twin) - count]
+        else:
+            start = position % len(twin)
+            stop = min(start + 1 + removed, len(twin))
+            ours.replace(start, stop, new)
+            twin[start:stop] = new
+
+        assert (len(ours), ours.content_bytes) == (len(twin), len(b"".join(twin)))
+        assert [*ours.from_end(is_left=is_left)] == (twin if is_left else twin[::-1])
+        if twin:
+            start = position % len(twin)
+            assert ours.at(start) == twin[start]
+            assert ours.between(start, min(start + added, len(twin))) == twin[start:][:added]
+            assert (ours.end(is_left=True), ours.end(is_left=False)) == (twin[0], twin[-1])
+        restored = List()
+        for part, _ in walk:
+            restored.restore(part)
+        assert restored.between(0, len(restored)) == copy.between(0, len(copy)) == before
+
+
+def test_a_list_that_was_thinned_out_takes_little_more_than_a_pointer_for_each_element():
+    tracemalloc.start()
+    try:
+        elements = List()
+        elements.push([b"x"] * 128 * 3000, is_left=False)
+        for position in range(3000):
+            elements.replace(position, position + 127, [])
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(elements) == 3000
+    assert used < 16 * 3000

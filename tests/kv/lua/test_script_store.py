@@ -1,0 +1,45 @@
+"""The undo of kept scripts and libraries."""
+
+from random import Random
+
+import pytest
+
+from quorate.kv.data.script_store import (
+    MAX_SCRIPTS_BYTES,
+    Function,
+    Library,
+    SavedScript,
+    ScriptStore,
+)
+
+SOURCES = [bytes(MAX_SCRIPTS_BYTES // 5), b"return 1"]
+
+
+def change(store, random):
+    name = b"%d" % random.randrange(12)
+    match random.choices(["use", "add", "flush", "libraries"], [10, 20, 1, 2])[0]:
+        case "use":
+            store.use(name)
+        case "add":
+            flags = (name.decode(),)
+            store.add(name, SavedScript(random.choice(SOURCES), flags, random.random() < 0.3))
+        case "flush":
+            store.flush_scripts()
+        case _:
+            store.set_libraries([Library(name, b"", (Function(name, None, ()),))])
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_undone_changes_leave_no_trace(seed):
+    store, twin, random = ScriptStore(), ScriptStore(), Random(seed)
+    for _ in range(50):
+        is_undone = random.random() < 0.5
+        store.begin_recording()
+        for number in random.sample(range(10**6), random.randrange(12)):
+            change(store, Random(number))
+            if not is_undone:
+                change(twin, Random(number))
+        if is_undone:
+            store.undo()
+        store.end_recording()
+        assert (store.saved(), store.functions) == (twin.saved(), twin.functions)

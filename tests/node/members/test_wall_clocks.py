@@ -1,0 +1,182 @@
+"""A date or a clock that differs is a finding, and an operator corrects the date."""
+
+import pytest
+from tests.node.cluster import SECOND, Cluster
+from tests.node.test_time import HOUR, ask, fail_over, power_failure
+
+from quorate.node.findings.date import DATE
+from quorate.wire.announcement import CLOCKS, Levels
+from quorate.wire.clock_message import ClockAnswer
+
+DAY_MS = 86_400_000
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(features=(CLOCKS,))
+    cluster.run_until_led()
+    cluster.settle()
+    return cluster
+
+
+def read_clocks(cluster):
+    """Does what `server.clock_exchange` does."""
+    for asking in cluster.up:
+        for asked in cluster.up:
+            date_ms = asked.node.level.dates.date_as_leader(cluster.now) or 0
+            answer = ClockAnswer(cluster.now, asked.date_ms, date_ms)
+            asking.node.level.dates.answered(asked.me, answer, cluster.now)
+
+
+def set_clocks(cluster, *errors_ms):
+    for node, error_ms in enumerate(errors_ms, start=1):
+        cluster.clock_errors_ms[node] = error_ms
+    read_clocks(cluster)
+
+
+def found(cluster):
+    """Returns the nodes that show each finding, whatever its delay."""
+    nodes = {
+        finding.name: [s.me for s in cluster.up if list(finding.detect(s.node.status()))]
+        for finding in DATE.findings
+    }
+    return {name: some for name, some in nodes.items() if some}
+
+
+def test_drift_elections_outages_and_idleness_raise_no_alarm(cluster):
+    set_clocks(cluster, -1500, 0, 1500)
+    for _ in range(5):
+        fail_over(cluster)
+        assert not found(cluster)
+        cluster.run(4 * SECOND)
+        read_clocks(cluster)
+        assert not found(cluster)
+    power_failure(cluster, HOUR)
+    assert not found(cluster)
+
+
+@pytest.mark.parametrize("error_ms", [DAY_MS, -DAY_MS])
+def test_one_wrong_clock_is_a_finding_of_its_node(cluster, error_ms):
+    set_clocks(cluster, 0, error_ms, 0)
+    assert found(cluster) == {"clock-differs": [2]}
+    assert ask(cluster, "QUORATE.DATE", "CORRECT", error_ms) == b"The date agrees with the clocks"
+
+
+def test_of_two_clocks_the_one_that_differs_from_the_date_is_reported():
+    cluster = Cluster(size=2)
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    set_clocks(cluster, 0, DAY_MS)
+    assert found(cluster) == {"clock-differs": [2]}
+    assert "differ by more than 2 s" in str(ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS))
+
+
+def test_late_answer_says_nothing_about_a_clock(cluster):
+    dates = cluster[1].node.level.dates
+    answers = {server.me: ClockAnswer(cluster.now, server.date_ms, 0) for server in cluster.up}
+    cluster.run(8 * SECOND)
+    for node, answer in answers.items():
+        dates.answered(node, answer, cluster.now)
+    assert dates.majority_date(cluster.now) == cluster[1].date_ms
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("by_ms", [DAY_MS, -DAY_MS])
+def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
+    cluster = Cluster(size=size, features=(CLOCKS,))
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    ask(cluster, "SET", "k", "v", "EX", 7200)
+    set_clocks(cluster, *[by_ms] * size)
+    assert found(cluster) == {"date-differs": list(range(1, size + 1))}
+    assert "not by 60000 ms" in str(ask(cluster, "QUORATE.DATE", "CORRECT", 60_000))
+    assert ask(cluster, "QUORATE.DATE", "CORRECT", by_ms) == b"OK"
+    assert ask(cluster, "QUORATE.DATE", "CORRECT", by_ms) == b"The date agrees with the clocks"
+    read_clocks(cluster)
+    assert not found(cluster)
+    power_failure(cluster, HOUR)
+    assert ask(cluster, "TTL", "k") == pytest.approx(3600, abs=5)
+    assert ask(cluster, "EXPIRETIME", "k") == pytest.approx(cluster[1].date_ms / 1000 + 3600, abs=5)
+
+
+def test_finding_outlasts_an_election(cluster):
+    cluster.run(SECOND)
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    cluster.crash(cluster.leader)
+    assert len(found(cluster)["date-differs"]) == 2
+    cluster.run_until_led()
+    assert len(found(cluster)["date-differs"]) == 2
+
+
+def test_earlier_level_has_the_finding_and_cannot_shift_deadlines():
+    cluster = Cluster(levels=Levels(1, 6))
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    assert found(cluster) == {"date-differs": [1, 2, 3]}
+    assert "has level 6" in str(ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS))
+
+
+@pytest.mark.parametrize("level", [2, 6, 7])
+def test_date_that_fell_behind_in_a_suspension_is_advanced(level):
+    """The monotonic clock of a suspended machine stands still."""
+    cluster = Cluster(levels=Levels(1, level))
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    ask(cluster, "SET", "short", "v", "EX", 7200)
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    ask(cluster, "SET", "dated", "v", "PXAT", cluster[1].date_ms + DAY_MS)
+    assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"OK"
+    assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"The date agrees with the clocks"
+    assert ask(cluster, "GET", "short") is None
+    assert ask(cluster, "TTL", "dated") == pytest.approx(86_400, abs=1)
+    set_clocks(cluster, 0, 0, 0)
+    assert "date is ahead" in str(ask(cluster, "QUORATE.DATE", "ADVANCE", -DAY_MS))
+
+
+def test_follower_that_was_suspended_raises_no_alarm(cluster):
+    """Its monotonic clock has stood still, so all its earlier readings are a day behind."""
+    follower, other = cluster.followers
+    dates = follower.node.level.dates
+
+    def answer(server, asked_at, later_ms):
+        date_ms = server.node.level.dates.date_as_leader(cluster.now)
+        told_ms = 0 if date_ms is None else date_ms + later_ms
+        clock_answer = ClockAnswer(asked_at, server.date_ms + later_ms, told_ms)
+        dates.answered(server.me, clock_answer, cluster.now)
+        assert not found(cluster)
+
+    read_clocks(cluster)
+    before = cluster.now
+    cluster.run(SECOND // 10)
+    answer(follower, cluster.now, DAY_MS)
+    answer(other, cluster.now, DAY_MS)
+    answer(cluster.leader, before, 0)  # has waited in the connection
+    answer(cluster.leader, cluster.now, DAY_MS)
+    assert len(follower.node.status().clocks) == 3
+    assert follower.node.status().date_ms is not None
+
+
+def test_finding_ends_on_followers_with_the_correction(cluster):
+    set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
+    ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS)
+    cluster.run(SECOND // 5)
+    assert not found(cluster)
+
+
+def test_followers_know_the_date_if_the_leader_does_not_tell_it(cluster):
+    """A leader of an earlier release is not asked for its clock."""
+    cluster.features = ()
+    cluster.clock_errors_ms.update(dict.fromkeys((1, 2, 3), DAY_MS))
+    power_failure(cluster, HOUR)
+    assert not found(cluster)
+    cluster.clock_errors_ms.clear()
+    power_failure(cluster, HOUR)
+    assert found(cluster) == {"date-differs": [1, 2, 3]}
+
+
+def test_follower_names_the_leader(cluster):
+    client = cluster.followers[0].connect()
+    client.send("QUORATE.DATE", "CORRECT", 0)
+    cluster.run(SECOND)
+    assert "NOTLEADER" in str(client.take_replies()[0])

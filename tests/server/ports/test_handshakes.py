@@ -1,0 +1,126 @@
+"""The limits of pending connections to a port with TLS."""
+
+import asyncio
+import contextlib
+import socket
+
+import pytest
+from tests.support.event_loops import stepped
+
+from quorate.client.connection.access import Access, client_context
+from quorate.client.connection.ask import NoAnswerError, UncheckedLoginError, ask
+from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.ports.connection_log import ConnectionLog
+from quorate.server.ports.handshakes import TLS_TIMEOUT_S, Handshakes
+from quorate.server.ports.node_tls import NodeTls
+
+HERE, ELSEWHERE = "127.0.0.1", "127.0.0.2"
+LIMIT = 4
+
+
+class Greeter(asyncio.Protocol):
+    """Says how it has got its connection, and closes it."""
+
+    def __init__(self, session):
+        self._session = session
+
+    def take_over(self, transport, data):
+        transport.write(self._session.encrypt(b"TLS") if self._session else b"plain " + data)
+        transport.close()
+
+
+@pytest.fixture
+def authority(tmp_path):
+    authority = Authority.create(tmp_path)
+    authority.issue_node("c", 1, [HERE])
+    return authority
+
+
+@contextlib.asynccontextmanager
+async def port(authority, plain_refusal=b"no"):
+    """Yields a function that connects, and returns when the connection is pending."""
+    contexts = NodeTls(TlsSettings(directory=authority.directory), 1, "h:1").contexts
+    handshakes = Handshakes(
+        lambda: contexts.from_clients,
+        Greeter,
+        plain_refusal=plain_refusal,
+        limit=LIMIT,
+        log=ConnectionLog("client"),
+    )
+    loop, accepted = asyncio.get_running_loop(), asyncio.Semaphore(0)
+
+    def accept():
+        loop.call_soon(accepted.release)
+        return handshakes.new_protocol()
+
+    async def connect(host=HERE):
+        address = server.sockets[0].getsockname()
+        reader, writer = await asyncio.open_connection(*address, local_addr=(host, 0))
+        stack.callback(writer.transport.abort)
+        await accepted.acquire()
+        return reader, writer
+
+    async with await loop.create_server(accept, HERE, 0) as server:
+        with contextlib.closing(handshakes), contextlib.ExitStack() as stack:
+            yield connect
+
+
+async def test_a_flood_evicts_only_its_own_connections(authority, caplog):
+    async with port(authority) as connect:
+        reader, writer = await connect()
+        flood = [await connect(ELSEWHERE) for _ in range(3 * LIMIT)]
+        for evicted, _ in flood[: 2 * LIMIT + 1]:
+            assert await evicted.read() == b""
+        await writer.start_tls(client_context(authority.ca), server_hostname=HERE)
+        assert await reader.readexactly(3) == b"TLS"
+    (line,) = (line for line in caplog.messages if line.startswith("client connection"))
+    assert line.endswith("4 TLS handshakes are pending, the most from this address")
+
+
+@stepped
+@pytest.mark.parametrize(("plain_refusal", "answer"), [(b"no", b""), (None, b"plain ")])
+async def test_silence_ends_a_connection_only_if_tls_is_required(authority, plain_refusal, answer):
+    async with port(authority, plain_refusal) as connect:
+        reader, _ = await connect()
+        asyncio.get_running_loop().step(TLS_TIMEOUT_S)
+        assert await reader.read() == answer
+
+
+@pytest.mark.parametrize(("plain_refusal", "answer"), [(b"no", b"no"), (None, b"plain *")])
+async def test_plain_text(authority, plain_refusal, answer):
+    async with port(authority, plain_refusal) as connect:
+        reader, writer = await connect()
+        writer.write(b"*")
+        assert await reader.read() == answer
+
+
+async def test_silence_in_the_handshake_is_no_unchecked_login(authority):
+    access = Access(password="p", tls=client_context(authority.ca))
+    with socket.create_server((HERE, 0)) as silent, pytest.raises(NoAnswerError) as raised:
+        await ask(f"{HERE}:{silent.getsockname()[1]}", b"PING", timeout_s=0.1, access=access)
+    assert not isinstance(raised.value, UncheckedLoginError)
+
+
+class Caller(asyncio.Transport):
+    """A silent connection from any address: the loopback interface has only one of IPv6."""
+
+    def __init__(self, host):
+        super().__init__({"peername": (host, 1, 0, 0)})
+        self.is_aborted = False
+
+    def abort(self):
+        self.is_aborted = True
+
+
+async def test_a_flood_from_one_ipv6_network_evicts_only_its_own_connections():
+    """A machine that took a new address for each connection evicted those of all others."""
+    handshakes = Handshakes(
+        None, Greeter, plain_refusal=b"no", limit=LIMIT, log=ConnectionLog("client")
+    )
+    other, *flood = map(Caller, ["fd00:1::1", *(f"fd00:2::{n}" for n in range(2 * LIMIT))])
+    with contextlib.closing(handshakes):
+        for caller in (other, *flood):
+            handshakes.new_protocol().connection_made(caller)
+        assert flood[0].is_aborted
+        assert not other.is_aborted

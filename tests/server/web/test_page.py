@@ -1,0 +1,207 @@
+"""A click through the page in a real browser."""
+
+import asyncio
+import subprocess
+import tarfile
+
+import pytest
+from selenium.webdriver import Keys
+from tests.server.web.browser import open_browser
+from tests.server.web.site import Port, port_of, running_cluster
+from tests.support.cluster import PATIENT_FOLLOWERS, Connection
+from tests.support.eventually import HANG_S, eventually
+from tests.support.running import QUORATE
+
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.local_ports import free_ports
+from quorate.server.disk.log_writer import SLOW_SYNC_S
+from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
+from quorate.testing.torture.proxies import ProxyTable
+from quorate.testing.torture.server import PROGRAM
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.wire.resp_client import encode_command
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+@pytest.fixture(scope="module")
+def downloads(tmp_path_factory):
+    return tmp_path_factory.mktemp("downloads")
+
+
+@pytest.fixture(scope="module")
+def shared_browser(downloads):
+    with open_browser(downloads) as browser:
+        yield browser
+
+
+@pytest.fixture
+def browser(shared_browser):
+    shared_browser.emulate(width=1100, height=800)
+    yield shared_browser
+    shared_browser.driver.get("about:blank")
+    assert shared_browser.errors() == []
+
+
+def confirm(browser, result):
+    browser.click("dialog .primary")
+    browser.find("dialog .notice.good", result)
+    browser.press(Keys.ESCAPE)
+
+
+def test_looking(browser, single, port):
+    client = single.redis(1)
+    client.client_setname("<b>shop</b>")
+    client.config_set("slowlog-log-slower-than", 0)
+    client.hset(f"shop:{MARKUP}", mapping={MARKUP: b"Gr\xc3\xbc\\\xff\xe2\x80\xae"})
+    client.config_set("slowlog-log-slower-than", -1)
+    client.rpush(b"shop:\x00\xfe", *range(150))
+    client.set("long", "x" * 100_000, ex=9000)
+    browser.driver.get(f"http://{port.address}/")
+    browser.find("h1", "The cluster serves")
+    browser.find(".node", "leader")
+    browser.find(".chart", "MiB")
+    eventually(
+        lambda: client.get("k") or browser.find(".chart strong").text not in {"0", "\N{EN DASH}"},
+        "the load is shown",
+    )
+    browser.click("nav a", "Clients")
+    browser.find("td", "<b>shop</b>")
+    browser.click("nav a", "Slow")
+    browser.find("td", f"shop:{MARKUP}")
+
+    browser.click("nav a", "Keys")
+    browser.click(".names a", "long")
+    browser.find("pre", "(the first 16 KiB of 97.7 KiB)")
+    browser.click(".names a", "2 keys")
+    browser.click(".names a", MARKUP)
+    browser.find("td", r"Grü\\\xff\xe2\x80\xae")
+    assert not browser.driver.find_elements("css selector", "main img")
+    browser.click("[name=contains]")
+    browser.press(r"\xfe", Keys.ENTER)
+    browser.find("[role=status]", "1 key")
+    browser.click(".names a", r"shop:\x00\xfe")
+    browser.click("button", "Show more")
+    browser.find("tr:last-child", "149")
+
+    browser.emulate(width=360, height=700)
+    for section, text in (("Overview", "Memory"), ("Members", "leader"), ("Slow", "Took")):
+        browser.click("nav a", section)
+        eventually(lambda t=text: t in browser.find("main").get_attribute("textContent"), text)
+        assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
+    client.close()
+
+
+def test_operating(browser, downloads, tmp_path):
+    with running_cluster(tmp_path, nodes=2) as cluster:
+        leader, (follower,) = cluster.leader(), cluster.followers()
+        browser.driver.get(f"http://{port_of(cluster, follower).address}/#snapshots")
+        browser.click("button", "Take a snapshot")
+        confirm(browser, "has a snapshot up to index")
+        browser.find(".badge", "on disk")
+        browser.click("button", "Download a backup")
+        confirm(browser, "Downloaded")
+        (archive,) = eventually(lambda: list(downloads.glob("*.tar")), "the backup is saved")
+        with tarfile.open(archive) as files:
+            assert files.getnames()[-1] == "identity.json"
+
+        client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
+        command = [
+            *QUORATE,
+            "serve",
+            "--id=3",
+            f"--data-dir={tmp_path / 'new'}",
+            *PATIENT_FOLLOWERS,
+        ]
+        command += [f"--client={client}", f"--peer={peer}", f"--listen-http={http}"]
+        command += [f"--join={cluster.servers[0]}", "--stop-with-stdin"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE):
+            Port(http).wait_for("/readyz", "not ready: the node is not a member")
+            browser.click("nav a", "Members")
+            browser.click("button", "Add a node")
+            browser.press("nonsense", Keys.ENTER)
+            browser.find("dialog .notice.bad", "nonsense")
+            browser.press(Keys.BACKSPACE * 8, client)
+            confirm(browser, "node 3 is a member")
+            browser.click("[aria-label='Make leader: node 3']")
+            confirm(browser, "node 3 leads")
+            assert "sent: QUORATE.ASK" in cluster.log(follower)
+
+            cluster.kill(leader)
+            browser.click("nav a", "Overview")
+            browser.find("h1", "serves without 1 of its 3 nodes")
+            browser.click("nav a", "Members")
+            browser.click(f"[aria-label='Remove node {leader}']")
+            confirm(browser, "no longer a member")
+        browser.click("nav a", "Overview")
+        browser.find(".verdict.bad", "2 of the 2 voters are needed")
+        cluster.kill(follower)
+        browser.find("#trouble", "This node does not answer")
+        browser.find(".verdict.plain", "The state of the cluster is unknown")
+
+
+def test_cluster_whose_disk_hangs_is_not_said_to_serve(browser, tmp_path):
+    """Reads and heartbeats go on, so the page said "nothing is wrong" while no write ended."""
+    ProxyTable({}).save(tmp_path / "proxies.json")
+    program = (*PROGRAM, str(tmp_path / "proxies.json"))
+    with LocalCluster.create(tmp_path, nodes=1, program=program) as cluster:
+        cluster.add_http_ports()
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        browser.driver.get(f"http://{cluster.http_addresses[1]}/")
+        disk = DiskControl(cluster.data_dir(1))
+        with Connection(parse_address(cluster.servers[0])) as client:
+            disk.set_faults(DiskFaults(sync_delay_s=2 * SLOW_SYNC_S))
+            for _ in range(3):  # the node moves its syncs to a thread
+                client.call("SET", "k", "v")
+            browser.find("h1", "The cluster serves")
+            disk.set_faults(DiskFaults(sync_delay_s=HANG_S))
+            client.send(encode_command("SET", "k", "v"))
+            browser.find(".verdict.bad", "Writes do not complete")
+            disk.set_faults(DiskFaults())
+            browser.find(".verdict.good", "nothing is wrong")
+
+
+def test_findings_are_shown_as_text(browser, tmp_path):
+    with running_cluster(tmp_path, nodes=1) as cluster, cluster.connect(1) as client:
+        client.call("ACL", "SETUSER", "<b>shop</b>", "on", ">secret", "~*", "+@all")
+        client.call("AUTH", "<b>shop</b>", "secret")
+        client.call("EVAL", "return string.rep('x', 2^30)", 0)
+        browser.driver.get(f"http://{port_of(cluster).address}/")
+        browser.find(".verdict.warn .finding .badge", "warning: limit-reached")
+        browser.find(".finding p", "last EVAL of user <b>shop</b> at")
+        client.call("CONFIG", "RESETSTAT")
+        browser.find(".verdict.good", "nothing is wrong")
+
+
+def test_login_over_tls_by_keyboard(browser, tmp_path):
+    with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
+        cluster.add_http_ports()
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        browser.driver.get(f"https://{cluster.http_addresses[1]}/")
+        browser.find("h1", "Log in")
+        browser.press("wrong", Keys.ENTER)
+        browser.find(".notice", "password is wrong")
+        browser.press(Keys.BACKSPACE * 5, cluster.access.password.decode(), Keys.ENTER)
+        browser.find("h1", "The cluster serves")
+        browser.find("#account", "Log out default").send_keys(Keys.TAB * 3, Keys.ENTER)
+        browser.find("h1", "Snapshots")
+        browser.press(Keys.TAB * 4, Keys.ENTER, Keys.TAB, Keys.ENTER)
+        browser.find("dialog .notice.good", "has a snapshot")
+        browser.press(Keys.ESCAPE)
+        browser.click("#account")
+        browser.find("h1", "Log in")
+
+
+def test_index_of_a_restored_cluster_has_room(browser, port):
+    """Its 16 digits were drawn over the size of the log."""
+    browser.emulate(width=360, height=700)
+    browser.driver.get(f"http://{port.address}/")
+    browser.find(".node", "leader")
+    assert browser.driver.execute_script("""
+        const applied = document.querySelectorAll(".node dd")[1];
+        applied.textContent = "1,798,237,966,000,124";
+        return applied.scrollWidth <= applied.clientWidth;""")

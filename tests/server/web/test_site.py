@@ -1,0 +1,111 @@
+"""The paths of a real node without a password."""
+
+import base64
+
+import pytest
+from tests.server.web.site import encoded
+
+from quorate.server.web.keys import SHOWN_ELEMENT_BYTES, SHOWN_STRING_BYTES
+from quorate.server.web.node_client import MAX_REPLY_BYTES
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.fixture
+def client(single):
+    with single.redis(1) as client:
+        client.flushall()
+        yield client
+
+
+def rows_of(port, key):
+    rows, cursor = [], "0"
+    while True:
+        found = port.call("key", key=key, cursor=cursor).json()
+        rows += [tuple(base64.b64decode(cell["data"]) for cell in row) for row in found["rows"]]
+        if (cursor := found["cursor"]) == "0":
+            return rows
+
+
+def test_health_and_metrics(port):
+    assert port.get("/livez").text == "alive"
+    assert port.get("/readyz?verbose").text == "ready"
+    metrics = port.get("/metrics")
+    assert metrics.headers["Content-Type"].startswith("text/plain; version=0.0.4")
+    assert "\nquorate_connected_clients " in metrics.text
+
+
+def test_only_known_paths_and_methods(port):
+    page = port.get("/")
+    assert "default-src 'none'" in page.headers["Content-Security-Policy"]
+    assert port.get("/../site.py").status == 404
+    assert port.get("/api/snapshot").status == 405
+    assert port.request("POST", "/readyz").status == 405
+
+
+@pytest.mark.parametrize("login", ["", "default:anything"])
+def test_foreign_name_is_refused(port, login):
+    port = port._replace(login=login)
+    assert port.call("keys", headers={"Host": "site.example:9001"}).status == 421
+    assert port.get("/metrics", Host="localhost.site.example").status == 421
+    for host in ("localhost:9001", "[::1]:9001", "quorate-1", "a.svc.cluster.local"):
+        assert port.get("/metrics", Host=host).status == 200
+    assert port.get("/readyz", Host="site.example").status == 200
+
+
+def test_call_of_another_site_is_refused(port):
+    for origin in ("http://site.example", "null", "http://127.0.0.1:1"):
+        assert port.call("snapshot", headers={"Origin": origin}).status == 403
+    assert port.call("snapshot", headers={"Content-Type": "text/plain"}).status == 415
+    assert port.request("OPTIONS", "/api/snapshot").status == 405
+    assert port.call("login", headers={"Origin": f"http://{port.address}"}).status == 200
+
+
+def test_wrong_arguments(port):
+    for name, arguments in (
+        ("key", {}),
+        ("key", {"key": "not Base64"}),
+        ("keys", {"cursor": "-1"}),
+        ("keys", {"database": 16}),
+        ("transfer", {"node": 0}),
+        ("add", {"address": "no port"}),
+    ):
+        assert port.call(name, **arguments).status == 400
+    assert port.call("key", key=b"missing").status == 404
+    assert "there is no member 9" in port.call("remove", node=9).text
+    assert "was replaced meanwhile" in port.call("remove", node=1, data_id="earlier").text
+    assert "page of another node" in port.call("remove", node=1).text
+    assert "no voter" in port.call("transfer", node=9).text
+
+
+def test_keys_are_grouped_and_patterns_are_text(port, client):
+    client.mset(dict.fromkeys([b"a:1", b"a:b:1", b"a:b:2", b"a*[\\\xff", b"b"], 1))
+    assert port.call("keys", prefix=b"a:").json() == {
+        "keys": [encoded(b"a:1")],
+        "groups": [[encoded(b"a:b:"), 2]],
+        "cursor": "0",
+    }
+    assert port.call("keys", prefix=b"a*[\\").json()["keys"] == [encoded(b"a*[\\\xff")]
+    assert port.call("keys", contains=b":2").json()["keys"] == [encoded(b"a:b:2")]
+    assert port.call("keys", database=1).json()["keys"] == []
+
+
+def test_collections_come_in_parts(port, client):
+    members = [b"%03d\xff" % number for number in range(250)]
+    client.rpush("list", *members)
+    client.sadd("set", *members)
+    client.hset("hash", mapping=dict.fromkeys(members, "v"))
+    client.zadd("zset", dict.fromkeys(members, 1.5))
+    assert rows_of(port, b"list") == sorted(rows_of(port, b"set")) == [(m,) for m in members]
+    assert sorted(rows_of(port, b"hash")) == [(member, b"v") for member in members]
+    assert rows_of(port, b"zset") == [(member, b"1.5") for member in members]
+
+
+def test_large_values_are_cut(port, client):
+    longest_key = b"k" * 64 * 1024
+    client.set(longest_key, bytes(1_000_000))
+    assert rows_of(port, longest_key) == [(bytes(SHOWN_STRING_BYTES),)]
+    client.rpush("list", *[bytes(MAX_REPLY_BYTES // 8)] * 9)
+    assert rows_of(port, b"list") == [(bytes(SHOWN_ELEMENT_BYTES),)] * 9
+    client.rpush("huge", bytes(MAX_REPLY_BYTES))
+    assert "too large for the page" in port.call("key", key=b"huge").text

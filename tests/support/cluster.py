@@ -1,0 +1,197 @@
+"""A cluster of real processes, and a client that sends exactly what a test wants."""
+
+import asyncio
+import contextlib
+import json
+import os
+import resource
+import signal
+import socket
+from pathlib import Path
+
+import redis
+from tests.support.eventually import HANG_S, eventually
+
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+
+PATIENT_FOLLOWERS = ("--election-timeout-ms", "3000")
+"""With these options of all nodes, a machine that stands still for a second causes no election."""
+
+
+class Cluster:
+    """A `LocalCluster`, with the questions that tests have about it."""
+
+    def __init__(self, directory, *, nodes=3, serve_options=()):
+        self.local = LocalCluster.create(directory, nodes=nodes, serve_options=serve_options)
+        self.nodes = [member.id for member in self.local.members]
+        self._addresses = {m.id: _host_and_port(m.client) for m in self.local.members}
+        self._peer_addresses = {m.id: _host_and_port(m.peer) for m in self.local.members}
+
+    @property
+    def servers(self):
+        return self.local.servers
+
+    def address(self, node):
+        return self._addresses[node]
+
+    def port(self, node):
+        return self._addresses[node][1]
+
+    # ------------------------------------------------------------------ states
+
+    def statuses(self):
+        """Returns the statuses of the nodes that answer, by node."""
+        statuses = asyncio.run(self.local.statuses())
+        return {status.id: status for status in statuses if status is not None}
+
+    def status(self, node):
+        """Waits until a node answers, and returns its status."""
+        return eventually(lambda: self.statuses().get(node), f"node {node} answers")
+
+    def leader(self):
+        """Waits until a majority of the members names the same running leader."""
+
+        def agreed():
+            named = [status.leader for status in self.statuses().values()]
+            for node in self.nodes:
+                if node in self.local.running and 2 * named.count(node) > len(self.nodes):
+                    return node
+            return None
+
+        return eventually(agreed, "a majority agrees on a leader that runs")
+
+    def followers(self):
+        """Returns the running nodes that do not lead."""
+        leader = self.leader()
+        return [node for node in self.nodes if node in self.local.running and node != leader]
+
+    def wait_until_caught_up(self):
+        """Waits until every node runs and has applied what is committed now."""
+        goal = max(self.status(node).commit_index for node in self.nodes)
+
+        def caught_up():
+            statuses = self.statuses().values()
+            return len(statuses) == len(self.nodes) and all(
+                status.last_applied >= goal and status.leader is not None for status in statuses
+            )
+
+        eventually(caught_up, f"all nodes have applied index {goal}")
+
+    def memory_bytes(self, node):
+        """Returns the resident memory of a node's process."""
+        pages = Path(f"/proc/{self.local.pid(node)}/statm").read_text().split()[1]
+        return int(pages) * resource.getpagesize()
+
+    def data_id(self, node):
+        identity = json.loads((self.local.data_dir(node) / IDENTITY_NAME).read_bytes())
+        return identity["identity"]["data_id"]
+
+    def log(self, node):
+        return self.local.log_path(node).read_text()
+
+    # ------------------------------------------------------------------ processes
+
+    def start(self):
+        """Starts all nodes that do not run, and waits until the cluster serves."""
+        self.local.start()
+        self.wait_until_serving()
+
+    def kill(self, *nodes):
+        self.local.kill(*nodes)
+
+    def restart(self, *nodes):
+        """Starts nodes that were killed, and waits until the cluster serves."""
+        for node in nodes:
+            self.local.start_node(node)
+        self.wait_until_serving()
+
+    def wait_until_serving(self):
+        asyncio.run(self.local.wait_until_serving(HANG_S))
+
+    @contextlib.contextmanager
+    def paused(self, *nodes):
+        """Stops processes until the context is left; their sockets stay open."""
+        pids = [self.local.pid(node) for node in nodes]
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.local.stop()
+        for node in self.nodes:  # pytest shows this if the test has failed
+            if self.local.log_path(node).exists():
+                print(f"--- log of node {node}", self.log(node)[-20_000:], sep="\n")
+
+    # ------------------------------------------------------------------ clients
+
+    def connect(self, node):
+        return Connection(self.address(node))
+
+    def connect_as_peer(self, node):
+        return socket.create_connection(self._peer_addresses[node], timeout=HANG_S)
+
+    def redis(self, node):
+        """Returns a redis-py client with its default settings."""
+        host, port = self.address(node)
+        return redis.Redis(host, port)
+
+
+class Connection:
+    """A client connection without retries or any other behaviour of its own."""
+
+    def __init__(self, address, tls=None):
+        self.socket = socket.create_connection(address, timeout=HANG_S)
+        if tls is not None:
+            self.socket = tls.wrap_socket(
+                self.socket, server_hostname=address[0], suppress_ragged_eofs=False
+            )
+        self._parser = ReplyParser(ReplyLimits())
+        self._replies = []
+        self.is_ended = False
+
+    def send(self, data):
+        self.socket.sendall(data)
+
+    def call(self, *arguments):
+        self.send(encode_command(*arguments))
+        return self.reply()
+
+    def reply(self):
+        """Waits for the next reply."""
+        (reply,) = self.replies(1)
+        return reply
+
+    def replies(self, count):
+        """Waits for the next replies; returns fewer if the server ends the connection."""
+        while len(self._replies) < count and not self.is_ended:
+            data = self.socket.recv(256 * 1024)
+            self.is_ended = not data
+            self._replies += self._parser.receive(data)
+        taken, self._replies = self._replies[:count], self._replies[count:]
+        return taken
+
+    def reset(self):
+        """Ends the connection with an RST."""
+        linger = b"\x01\x00\x00\x00\x00\x00\x00\x00"  # on, for 0 s: RST instead of FIN
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        self.socket.close()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.socket.close()
+
+
+def _host_and_port(address):
+    host, _, port = address.rpartition(":")
+    return host, int(port)

@@ -1,0 +1,78 @@
+"""Held deadlines in a real node, with a span that is short enough to wait for."""
+
+import contextlib
+
+import pytest
+from tests.support.eventually import eventually
+
+from quorate.client.connection.access import ANONYMOUS
+from quorate.tools.importing.deadlines import HELD, Deadlines
+from quorate.tools.importing.ledger import KeySet, open_ledger
+from quorate.tools.importing.target import Target
+
+pytestmark = [pytest.mark.processes, pytest.mark.long]
+
+
+class Silent:
+    def show_progress(self, line):
+        pass
+
+
+class Writer:
+    def __init__(self, cluster, ledger, hold_ms):
+        self.cluster = cluster
+        self.stale = KeySet(ledger, "stale")
+        self.deadlines = Deadlines(ledger, cluster, self.stale, Silent(), hold_ms)
+
+    def set(self, name, deadline_ms):
+        words = [b"SET", name, b"", b"PXAT", b"%d" % deadline_ms]
+        self.cluster.write(0, [self.deadlines.hold(0, words)])
+
+
+@pytest.fixture
+def new_writer(target, tmp_path):
+    with (
+        contextlib.closing(Target(target.servers, ANONYMOUS)) as cluster,
+        contextlib.closing(open_ledger(tmp_path)) as ledger,
+    ):
+        cluster.connect()
+        yield lambda hold_ms: Writer(cluster, ledger, hold_ms)
+
+
+def test_only_near_deadlines_are_held_until_the_release(target, new_writer, tmp_path):
+    writer, now_ms = new_writer(1_000_000), target.time_ms()
+    for name, ms in ((b"past", -5000), (b"near", 500_000), (b"far", 5_000_000), (b"anew", 1)):
+        writer.set(name, now_ms + ms)
+    target.must("SET", "anew", "without a deadline")
+
+    def deadlines():
+        return [target.must("PEXPIRETIME", name) for name in ("past", "near", "far", "anew")]
+
+    assert deadlines() == [int(HELD), int(HELD), now_ms + 5_000_000, -1]
+    writer.deadlines.release()
+    assert deadlines() == [-2, now_ms + 500_000, now_ms + 5_000_000, -1]
+    assert not list(tmp_path.iterdir())
+
+
+def test_deadline_that_comes_near_is_held_or_its_key_is_stale(target, new_writer):
+    writer = new_writer(240)
+    deadline_ms = target.time_ms() + 400
+    writer.set(b"k", deadline_ms)
+
+    def has_passed():
+        is_over = target.time_ms() > deadline_ms + 100
+        writer.deadlines.advance()
+        return is_over
+
+    eventually(has_passed, "the deadline passes")
+    assert target.must("EXISTS", "k") or (0, b"k") in writer.stale  # on a machine that stood still
+
+
+def test_key_that_expired_while_the_import_stood_still_is_stale(target, new_writer):
+    writer = new_writer(48)
+    deadline_ms = target.time_ms() + 100
+    writer.set(b"k", deadline_ms)
+    writer.set(b"far", deadline_ms + 5_000_000)
+    eventually(lambda: not target.must("EXISTS", "k"), "the key expires")
+    assert not writer.deadlines.advance()
+    assert writer.stale.oldest(5) == [(0, b"k")]

@@ -1,0 +1,96 @@
+"""The parts of an import that need no server."""
+
+import contextlib
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorate.cli.transfer.import_source import Server, parse_source
+from quorate.tools.importing.reports import ImportFailedError
+from quorate.tools.importing.spool import SEGMENT_BYTES, Spool
+from quorate.transfer.records import SourceError
+from quorate.transfer.replication import ChangeParser
+from quorate.transfer.translation import keys_of, translate
+from quorate.wire.resp_client import encode_command
+
+
+def words(text):
+    return text.encode().split()
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("redis://cache", Server("cache:6379")),
+        ("valkey://[::1]/", Server("[::1]:6379")),
+        ("REDISS://a%40b@cache:1/0", Server("cache:1", has_tls=True, user=b"a@b")),
+        ("cache:6380", Server("cache:6380")),
+        ("dump.rdb", None),
+        ("old/dump-12:30", None),
+        ("-", None),
+    ],
+)
+def test_source_is_a_server_or_a_file(text, expected):
+    assert parse_source(text) == expected
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "redis://:sec/ret@cache",
+        "redis://cache?password=secret",
+        "me:secret@cache:1",
+        "redis://cache/2",
+        "redis://cache:99999",
+        "redis://",
+        "https://me:secret@cache",
+    ],
+)
+def test_wrong_source_is_refused_without_its_password(text):
+    with pytest.raises(ValueError, match=r"give|leave out|bad server address") as refusal:
+        parse_source(text)
+    assert "sec" not in str(refusal.value)
+
+
+@given(st.integers(1, 200))
+def test_offset_never_lies_within_a_transaction(size):
+    commands = ["SET a 1", "SELECT 2", "multi", "incr b", "SELECT 3", "DEL c", "EXEC", "PING"]
+    encoded = [encode_command(*words(each)) for each in commands]
+    stream, parser, steps = b"".join(encoded), ChangeParser(100, 1), []
+    ends = [100 + len(b"".join(encoded[:count])) for count in (0, 1, 2, 7, 8)]
+    for start in range(0, len(stream), size):
+        steps += [step.commands for step in parser.receive(stream[start : start + size])]
+        assert parser.offset == max(end for end in ends if end <= 100 + start + size)
+    assert steps == [
+        [(1, words("SET a 1"))],
+        [(2, words("INCR b")), (3, words("DEL c"))],
+        [(3, words("PING"))],
+    ]
+
+
+@pytest.mark.parametrize("data", [b"?\r\n", b"+OK\r\n", b"*0\r\n", b"*2\r\n$1\r\na\r\n$-1\r\n"])
+def test_stream_of_something_else_is_refused(data):
+    with pytest.raises(SourceError):
+        ChangeParser(0, 0).receive(data)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["SET k v EX 5", "SETEX k 5 v", "EXPIRE k 5", "SET k v IFDEQ 0", "PFCOUNT k", "SORT j STORE k"],
+)
+def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(command):
+    assert translate(words(command)) is None
+    assert keys_of(4, words(command))[0] == [(4, b"k")]
+
+
+def test_spool_keeps_the_order_across_its_files_and_has_a_limit(tmp_path):
+    piece = bytes(range(251)) * 20_000
+    with contextlib.closing(Spool(tmp_path, 2 * len(piece))) as spool:
+        for _ in range(SEGMENT_BYTES // len(piece) + 2):
+            spool.write(piece)
+            assert spool.read(len(piece), 0) + spool.read(len(piece), 0) == piece
+        assert not list(tmp_path.iterdir())
+        spool.write(piece * 2)
+        with pytest.raises(ImportFailedError, match="--spool-limit"):
+            spool.write(b"x")
