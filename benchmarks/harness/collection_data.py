@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Request, decode_reply, encode_request
+from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
 from quorate.protocol.replies import ErrorReply, Reply
@@ -44,7 +44,7 @@ class LoneMachine:
 
     def execute(self, words: list[bytes]) -> Reply:
         if COMMANDS[words[0]].is_write:
-            reply = decode_reply(self.machine.apply(encode_request(Request(0, "", words))))
+            reply = decode_reply(self.machine.apply(encode_request(LoggedCommand(0, "", words))))
         else:
             reply = self.machine.query(read(*words))
         assert not isinstance(reply, ErrorReply), (words[:5], reply)

@@ -21,7 +21,7 @@ from quorate.codec.peer import decode_message, encode_message
 from quorate.compilation import BUILD
 from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S
 from quorate.kv.formats.contents import KeyspaceHash
-from quorate.kv.formats.entries import OK_REPLY, Request, encode_request
+from quorate.kv.formats.entries import OK_REPLY, LoggedCommand, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.cluster.comparison.comparer import REPORT_INTERVAL_US
 from quorate.replica.comparison.checksums import Window, checksum_of
@@ -83,7 +83,7 @@ def measure_digest(first_words: list[bytes], count: int) -> str:
         machine.enter(index=start + 1, date_ms=1, level=LEVELS.highest)
         numbers = range(start, start + MEMBERS_PER_COMMAND)
         pairs = [word for number in numbers for word in (b"key:%012d" % number, b"%064d" % number)]
-        machine.apply(encode_request(Request(0, "", [*first_words, *pairs])))
+        machine.apply(encode_request(LoggedCommand(0, "", [*first_words, *pairs])))
     begun = time.process_time()
     for _ in state.snapshot():
         pass

@@ -12,7 +12,7 @@ import time
 
 from benchmarks.harness.collection_data import KINDS, LoneMachine, adding, filling
 
-from quorate.kv.formats.entries import Request, SetMaxWork, encode_request
+from quorate.kv.formats.entries import LoggedCommand, SetMaxWork, encode_request
 
 CALLS = """
 PING, GET text, GET #, SET # v, SET # v EX 100, INCR n, INCRBYFLOAT f 0.1, EXPIRE # 100, MSET ...,
@@ -60,7 +60,7 @@ def main() -> None:
     machine.apply(encode_request(SetMaxWork("", options.max_work_ms)))
     gc.freeze()
     for call in map(str.strip, CALLS.split(",")):
-        request = encode_request(Request(0, "", [b"EVAL", script_of(call), b"0"]))
+        request = encode_request(LoggedCommand(0, "", [b"EVAL", script_of(call), b"0"]))
         began = time.process_time()
         machine.apply(request)
         print(f"{(time.process_time() - began) * 1000:5.0f} ms  {call}")

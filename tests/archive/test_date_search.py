@@ -8,9 +8,9 @@ from tests.archive.memory_store import MemoryStore
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog
 
 from quorate.archive.archive import Archive
-from quorate.archive.errors import NoSuchMomentError
+from quorate.archive.errors import NoSuchPointInTimeError
 from quorate.archive.piece_file import PieceContents
-from quorate.archive.points_in_time import Moment, replay_moment
+from quorate.archive.points_in_time import PointInTime, replay_to_point_in_time
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.retention import remove_old
@@ -37,8 +37,10 @@ def archive_of(log, snapshots=(), lost=()):
 
 
 def at(log, hours, **options):
-    moment = Moment(date_ms=START_MS + int(hours * HOUR_MS))
-    replay = replay_moment(ArchiveReader(archive_of(log, **options)), moment, clock_ms=log.true_ms)
+    moment = PointInTime(date_ms=START_MS + int(hours * HOUR_MS))
+    replay = replay_to_point_in_time(
+        ArchiveReader(archive_of(log, **options)), moment, clock_ms=log.true_ms
+    )
     return replay.index, " ".join(replay.remarks)
 
 
@@ -79,7 +81,7 @@ def test_right_dates_give_no_warning(snapshots):
 def test_time_after_a_boot_with_wrong_clocks_is_refused(snapshots):
     """It used to give the state before that boot."""
     log = after_wrong_boot()
-    with pytest.raises(NoSuchMomentError, match=r"365\.0 d ahead of this machine's clock"):
+    with pytest.raises(NoSuchPointInTimeError, match=r"365\.0 d ahead of this machine's clock"):
         at(log, 4.5, snapshots=snapshots)
     assert at(log, 1.5, snapshots=snapshots) == (3, "")
     index, remark = at(log, 4.5 + 365 * 24, snapshots=snapshots)
@@ -95,10 +97,10 @@ def test_times_before_the_error_and_after_the_correction_are_exact(snapshots):
     assert at(log, 1.5, snapshots=snapshots) == (3, "")
     assert at(log, 6.5, snapshots=snapshots) == (9, "")
     assert at(log, 7, snapshots=snapshots) == (10, "")
-    with pytest.raises(NoSuchMomentError, match="the date jumped from index 4"):
+    with pytest.raises(NoSuchPointInTimeError, match="the date jumped from index 4"):
         at(log, 4.5, snapshots=snapshots)
     log.true_ms += HOUR_MS
-    with pytest.raises(NoSuchMomentError, match="it ends with index 10"):
+    with pytest.raises(NoSuchPointInTimeError, match="it ends with index 10"):
         at(log, 7.5, snapshots=snapshots)
 
 
@@ -109,7 +111,7 @@ def test_date_that_occurs_twice_is_refused(snapshots):
     log.clock_error_ms = 0
     log.correct()
     wait(log, 3)
-    with pytest.raises(NoSuchMomentError, match=r"twice.*at index 4 .* and at index 7 "):
+    with pytest.raises(NoSuchPointInTimeError, match=r"twice.*at index 4 .* and at index 7 "):
         at(log, 4.5, snapshots=snapshots)
     assert "2.0 h ahead of" in at(log, 2.5, snapshots=snapshots)[1]
     assert at(log, 5.5, snapshots=snapshots) == (8, "")
@@ -143,7 +145,7 @@ def test_correction_in_a_gap_is_noticed():
     log.clock_error_ms = 0
     log.correct()
     wait(log, 3)
-    with pytest.raises(NoSuchMomentError, match="twice"):
+    with pytest.raises(NoSuchPointInTimeError, match="twice"):
         at(log, 4.5, snapshots={7}, lost={6})
 
 
@@ -167,6 +169,6 @@ def test_another_state_is_never_given_in_silence(steps, snapshots, hours):
         true_dates.append(log.true_ms)
     try:
         index, remarks = at(log, hours + 0.5, snapshots=snapshots)
-    except NoSuchMomentError:
+    except NoSuchPointInTimeError:
         return
     assert remarks or index == sum(each <= START_MS + hours * HOUR_MS for each in true_dates)

@@ -7,10 +7,10 @@ import msgspec
 import pytest
 from tests.archive.stopped_nodes import CLIENT, DATE_MS, ORDERED, command, log_of, store_log, writes
 
-from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchMomentError
+from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchPointInTimeError
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.skipping import is_made, make_cluster_without
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import decode_reply
@@ -46,7 +46,9 @@ def disk():
 
 
 def take_snapshot(disk, index):
-    write_snapshot(disk, NodeData(disk).replay(Moment(index=index)), configuration_of([1, 2, 3]))
+    write_snapshot(
+        disk, NodeData(disk).replay(PointInTime(index=index)), configuration_of([1, 2, 3])
+    )
 
 
 @pytest.mark.parametrize("snapshot", [0, 4, 5, 7])
@@ -55,9 +57,9 @@ def test_each_moment_of_the_log(disk, snapshot):
         take_snapshot(disk, snapshot)
     data = NodeData(disk)
     for index, value in {3: None, 4: b"a", 5: b"abcXd", 6: b"abcXde", 7: b"abcXdeYf"}.items():
-        assert value_in(data.replay(Moment(index=index))) == value
-        assert value_in(data.replay(Moment(date_ms=DATE_MS + (index - 1) * 1000))) == value
-    assert data.replay(Moment(date_ms=DATE_MS + 3999)).index == 4
+        assert value_in(data.replay(PointInTime(index=index))) == value
+        assert value_in(data.replay(PointInTime(date_ms=DATE_MS + (index - 1) * 1000))) == value
+    assert data.replay(PointInTime(date_ms=DATE_MS + 3999)).index == 4
     assert data.replay().index == 7
     assert data.committed_index == snapshot
 
@@ -65,13 +67,13 @@ def test_each_moment_of_the_log(disk, snapshot):
 @pytest.mark.parametrize(
     ("moment", "reason"),
     [
-        (Moment(index=8), "its log ends with index 7"),
-        (Moment(date_ms=DATE_MS + 6001), "it ends with index 7"),
-        (Moment(date_ms=DATE_MS - 1), "no entry with a date before that"),
+        (PointInTime(index=8), "its log ends with index 7"),
+        (PointInTime(date_ms=DATE_MS + 6001), "it ends with index 7"),
+        (PointInTime(date_ms=DATE_MS - 1), "no entry with a date before that"),
     ],
 )
 def test_a_moment_outside_of_the_log_is_refused(disk, moment, reason):
-    with pytest.raises(NoSuchMomentError, match=reason):
+    with pytest.raises(NoSuchPointInTimeError, match=reason):
         NodeData(disk).replay(moment)
 
 
@@ -111,8 +113,8 @@ def test_a_skipped_command_uses_its_number_and_is_not_repeated(disk):
     again = replay.state.earlier_result(writes(CLIENT, 2, "APPEND k Y", "APPEND k f"))
     skipped, length = map(decode_reply, again.outcomes)
     assert (skipped.text.endswith("was skipped"), length) == (True, 6)
-    with pytest.raises(NoSuchMomentError, match="begins with the snapshot of index 8"):
-        NodeData(disk).replay(Moment(index=7))
+    with pytest.raises(NoSuchPointInTimeError, match="begins with the snapshot of index 8"):
+        NodeData(disk).replay(PointInTime(index=7))
     disk.remove(named_snapshots(disk)[0].name)
     with pytest.raises(DamageError, match="has lost its snapshot"):
         NodeData(disk)

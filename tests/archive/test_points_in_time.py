@@ -6,9 +6,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.archive.histories import CLOCK_OFFSETS, Archived, history_of
 
-from quorate.archive.errors import LaterReleaseError, NoSuchMomentError
+from quorate.archive.errors import LaterReleaseError, NoSuchPointInTimeError
 from quorate.archive.piece_file import PieceContents
-from quorate.archive.points_in_time import LATEST, Moment, replay_moment
+from quorate.archive.points_in_time import LATEST, PointInTime, replay_to_point_in_time
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.retention import remove_old
@@ -28,8 +28,8 @@ def restorable(archived, last):
     found = set()
     for index in range(1, last + 1):
         try:
-            replay = replay_moment(archived.reader(), Moment(index=index))
-        except NoSuchMomentError:
+            replay = replay_to_point_in_time(archived.reader(), PointInTime(index=index))
+        except NoSuchPointInTimeError:
             continue
         assert archived.history.is_state_at(index, replay)
         found.add(index)
@@ -46,8 +46,10 @@ def test_log_of_each_level_is_restored_and_verified(level):
     archived = Archived(level, pieces=in_tens(last), snapshots=[last // 3, last // 2])
     reader = ArchiveReader(archived.archive, read_all=map_ahead)
     for index in (1, last // 3, last // 3 + 7, last // 2 - 1):
-        assert archived.history.is_state_at(index, replay_moment(reader, Moment(index=index)))
-    assert archived.history.is_state_at(last, replay_moment(reader, LATEST))
+        assert archived.history.is_state_at(
+            index, replay_to_point_in_time(reader, PointInTime(index=index))
+        )
+    assert archived.history.is_state_at(last, replay_to_point_in_time(reader, LATEST))
     findings = verify_archive(reader)
     assert (spans_of(findings), findings.gaps, reader.damage) == ([(1, last)], [], [])
 
@@ -80,10 +82,10 @@ def test_exactly_the_moments_behind_intact_files_are_restored(pieces, snapshots)
     in_gaps = {at for first, last in findings.gaps for at in range(first, last + 1)}
     assert in_gaps == set(range(min(expected, default=99), latest + 1)) - expected
     if latest in expected:
-        assert replay_moment(archived.reader(), LATEST).index == latest
+        assert replay_to_point_in_time(archived.reader(), LATEST).index == latest
     else:
-        with pytest.raises(NoSuchMomentError):
-            replay_moment(archived.reader(), LATEST)
+        with pytest.raises(NoSuchPointInTimeError):
+            replay_to_point_in_time(archived.reader(), LATEST)
 
 
 @pytest.mark.parametrize("level", [1, 2])
@@ -100,12 +102,14 @@ def test_date_gives_the_last_entry_that_is_not_later(level):
     assert len(dates) > 5
     for date, following in zip(dates, [*dates[1:], dates[-1] + 1], strict=True):
         for wanted in {date, following - 1}:
-            replay = replay_moment(archived.reader(), Moment(date_ms=wanted))
+            replay = replay_to_point_in_time(archived.reader(), PointInTime(date_ms=wanted))
             assert history.is_state_at(last_at[date], replay)
-    with pytest.raises(NoSuchMomentError, match="`quorate verify` shows the moments"):
-        replay_moment(archived.reader(), Moment(date_ms=dates[0] - 1))
-    with pytest.raises(NoSuchMomentError, match=f"it ends with index {history.last} .*leave out"):
-        replay_moment(archived.reader(), Moment(date_ms=dates[-1] + 1))
+    with pytest.raises(NoSuchPointInTimeError, match="`quorate verify` shows the moments"):
+        replay_to_point_in_time(archived.reader(), PointInTime(date_ms=dates[0] - 1))
+    with pytest.raises(
+        NoSuchPointInTimeError, match=f"it ends with index {history.last} .*leave out"
+    ):
+        replay_to_point_in_time(archived.reader(), PointInTime(date_ms=dates[-1] + 1))
 
 
 def test_log_that_was_written_again_behind_a_later_piece_is_verified():
@@ -116,20 +120,24 @@ def test_log_that_was_written_again_behind_a_later_piece_is_verified():
 
 def test_refusals_name_the_nearest_moments():
     archived = Archived(pieces=[(1, 10), (21, 30), (41, 50)], snapshots=[25])
-    with pytest.raises(NoSuchMomentError, match=r"nearest moments are index 10 and index 25 \(2"):
-        replay_moment(archived.reader(), Moment(index=22))
-    with pytest.raises(NoSuchMomentError, match=r"its latest moment; nothing after .* --at 30$"):
-        replay_moment(archived.reader(), LATEST)
+    with pytest.raises(
+        NoSuchPointInTimeError, match=r"nearest moments are index 10 and index 25 \(2"
+    ):
+        replay_to_point_in_time(archived.reader(), PointInTime(index=22))
+    with pytest.raises(
+        NoSuchPointInTimeError, match=r"its latest moment; nothing after .* --at 30$"
+    ):
+        replay_to_point_in_time(archived.reader(), LATEST)
     findings = verify_archive(archived.reader())
     assert (spans_of(findings), findings.gaps) == ([(1, 10), (25, 30)], [(11, 24), (31, 50)])
-    assert spans_of(verify_archive(archived.reader(), since=Moment(index=27))) == [(25, 30)]
+    assert spans_of(verify_archive(archived.reader(), since=PointInTime(index=27))) == [(25, 30)]
 
 
 def test_damage_is_named_even_if_other_files_have_the_data():
     archived = Archived(pieces=[(1, 10), (8, 20), (11, 20)], snapshots=[15])
     archived.damage(archived.pieces[1])
     archived.damage(archived.snapshots[0])
-    for read in (verify_archive, lambda reader: replay_moment(reader, LATEST)):
+    for read in (verify_archive, lambda reader: replay_to_point_in_time(reader, LATEST)):
         reader = archived.reader()
         read(reader)
         assert sorted(text.partition(" is damaged")[0] for text in reader.damage) == [
@@ -143,7 +151,7 @@ def test_verifying_since_a_damaged_snapshot_begins_with_the_one_before():
     archived = Archived(pieces=[(3, 30)], snapshots=[5, 10, 20])
     archived.damage(archived.snapshots[2])
     reader = archived.reader()
-    assert spans_of(verify_archive(reader, since=Moment(index=25))) == [(10, 30)]
+    assert spans_of(verify_archive(reader, since=PointInTime(index=25))) == [(10, 30)]
     assert len(reader.damage) == 1
 
 
@@ -165,8 +173,8 @@ def test_later_level_needs_a_later_release():
     entry = Entry(2, 1, 10**9, EntryKind.LEVEL, encode_level(LevelChange(99, 0)))
     archived.archive.add_piece(PieceContents((entry,), {1: 0}), "ffffffff")
     with pytest.raises(LaterReleaseError):
-        replay_moment(archived.reader(), LATEST)
-    assert replay_moment(archived.reader(), Moment(index=1)).index == 1
+        replay_to_point_in_time(archived.reader(), LATEST)
+    assert replay_to_point_in_time(archived.reader(), PointInTime(index=1)).index == 1
 
 
 def test_removing_old_objects_keeps_the_moments_that_are_young_enough():
@@ -192,4 +200,6 @@ def test_entries_of_level_1_that_are_archived_after_an_outage_keep_their_dates()
     archived.archive.add_piece(PieceContents((first,), {1: 5000}), "ffffffff")
     archived.archive.add_piece(PieceContents((before_outage, after_outage), {2: 9000}), "ffffffff")
     for date_ms, index in ((5199, 1), (5200, 2), (9299, 2), (9300, 3)):
-        assert replay_moment(archived.reader(), Moment(date_ms=date_ms)).index == index
+        assert (
+            replay_to_point_in_time(archived.reader(), PointInTime(date_ms=date_ms)).index == index
+        )

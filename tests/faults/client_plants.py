@@ -1,12 +1,12 @@
 """Bugs planted in the core of `quorate.Redis`."""
 
-from quorate.client.core.pipelines.client_state import Conversation
-from quorate.client.core.pipelines.failover import Route
-from quorate.client.core.pipelines.sender import Courier
+from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.failover import Failover
+from quorate.client.core.pipelines.sender import Sender
 
 
 def batch_sent_again_with_new_numbers(patches):
-    exchange = Route.exchange
+    exchange = Failover.exchange
     seen = set()
 
     def renumbering(self, commands):
@@ -18,24 +18,24 @@ def batch_sent_again_with_new_numbers(patches):
             seen.add((session, token, seq))
         return exchange(self, commands)
 
-    patches.setattr(Route, "exchange", renumbering)
+    patches.setattr(Failover, "exchange", renumbering)
 
 
 def unanswered_batch_called_not_executed(patches):
-    error_for = Courier.error_for
+    error_for = Sender.error_for
 
     def without_doubt(self, failure):
         self._is_in_doubt = False
         return error_for(self, failure)
 
-    patches.setattr(Courier, "error_for", without_doubt)
+    patches.setattr(Sender, "error_for", without_doubt)
 
 
 def watched_keys_not_sent(patches):
-    execute = Conversation._execute
+    execute = ClientState._execute
 
     def forgetful(self, queue):
         self._watched = {}
         return execute(self, queue)
 
-    patches.setattr(Conversation, "_execute", forgetful)
+    patches.setattr(ClientState, "_execute", forgetful)

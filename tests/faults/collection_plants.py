@@ -8,12 +8,12 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.list_value import List
-from quorate.kv.table.context import Call, Random
+from quorate.kv.table.context import Context, Random
 
 
 def spop_by_own_chance(patches):
     seeds = count()
-    patches.setattr(Call, "random", lambda _: Random(next(seeds), 0))
+    patches.setattr(Context, "random", lambda _: Random(next(seeds), 0))
 
 
 def snapshot_sees_later_members(patches):

@@ -4,7 +4,7 @@ import copy
 
 from quorate.kv import transactions
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.node.requests.read_queue import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
@@ -49,7 +49,7 @@ def half_a_transaction_after_a_crash(patches):
 
     def execute_half(self, user, watched, calls, size):
         half = _without_last_set(calls)
-        is_found = self._call.index <= found_until.get(self, 0)
+        is_found = self._context.index <= found_until.get(self, 0)
         return execute(self, user, watched, half if half and is_found else calls, size)
 
     patches.setattr(Replica, "__init__", start_replica)
@@ -87,9 +87,11 @@ def read_enters_an_open_entry(patches):
         state = self._replica.state
         if slot.read.may_take_long or not state.is_entry_open:
             return answer(self, slot, now)
-        machine = copy.copy(state.machine)  # with another `Call`, so that the entry is not harmed
-        machine._call = Call(machine._keyspace)
-        machine._call.index, machine._call.level = state.last_applied, state.level
+        machine = copy.copy(
+            state.machine
+        )  # with another `Context`, so that the entry is not harmed
+        machine._context = Context(machine._keyspace)
+        machine._context.index, machine._context.level = state.last_applied, state.level
         reply = slot.read.reply(machine.query(slot.read.query))
         self._set_reply(slot, encode_reply(reply, slot.protocol))
         return True

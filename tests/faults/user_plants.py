@@ -4,7 +4,7 @@ from quorate.kv.acl.users import FIRST_USERS
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.auth.logins import Logins
-from quorate.node.authorizer import Guard
+from quorate.node.authorizer import Authorizer
 
 
 def only_the_receiving_node_checks(patches):
@@ -15,7 +15,7 @@ def only_the_receiving_node_checks(patches):
 def login_without_read_index(patches):
     """A login is final by the users that its node happens to know."""
     review = Logins.review
-    patches.setattr(Guard, "_admits_login", lambda *_: True)
+    patches.setattr(Authorizer, "_admits_login", lambda *_: True)
     patches.setattr(
         Logins, "review", lambda self, state, **_: review(self, state, is_confirmed=True)
     )
@@ -23,13 +23,13 @@ def login_without_read_index(patches):
 
 def refusal_without_read_index(patches):
     """A node refuses a command by the users that it happens to know."""
-    admits = Guard._admits
+    admits = Authorizer._admits
 
     def check_first(self, *call):
         self.check(*call)
         return admits(self, *call)
 
-    patches.setattr(Guard, "_admits", check_first)
+    patches.setattr(Authorizer, "_admits", check_first)
 
 
 def snapshot_lacks_users(patches):

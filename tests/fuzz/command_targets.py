@@ -8,7 +8,7 @@ from tests.fuzz.drawn_calls import draw_call, first_calls
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Request, SetMaxMemory, decode_reply, encode_request
+from quorate.kv.formats.entries import LoggedCommand, SetMaxMemory, decode_reply, encode_request
 from quorate.kv.formats.snapshot import SECTION_BYTES
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_reply import encode_reply
@@ -33,7 +33,7 @@ def _execute(server, words, database, pause_ms):
     server.now_ms += pause_ms
     server.enter()
     before = server.machine.digest()
-    reply = server.machine.apply(encode_request(Request(database, "", words)))
+    reply = server.machine.apply(encode_request(LoggedCommand(database, "", words)))
     decoded = decode_reply(reply)
     command = COMMANDS[words[0]]
     if (isinstance(decoded, ErrorReply) and not command.is_scripting) or not command.is_write:
@@ -62,7 +62,9 @@ def commands(data: bytes) -> None:
         for words, database, pause_ms, reply in done:
             twin.now_ms += pause_ms
             twin.enter()
-            assert twin.machine.apply(encode_request(Request(database, "", words))) == reply, words
+            assert (
+                twin.machine.apply(encode_request(LoggedCommand(database, "", words))) == reply
+            ), words
         assert twin.machine.digest() == server.machine.digest()
         calls_left -= len(done)
     assert server.restart().machine.digest() == server.machine.digest()

@@ -17,7 +17,7 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
 from quorate.kv.acl.users import FIRST_USERS, USERS_LEVEL, hash_password
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Request, Transaction, decode_reply, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import READ_ALL, WRITE
 from quorate.protocol.replies import ErrorReply
@@ -105,7 +105,7 @@ def _some_write(choices: Choices) -> msgspec.Struct:
             SetUser(user, name, choices.edited(valid).split(b" ")),
             DeleteUsers(user, [name]),
             SetAdmin(name, resets=bool(user)),
-            Request(0, user, words),
+            LoggedCommand(0, user, words),
             Transaction(user, [], [(0, words)]),
         )
     )

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from quorate.compilation import IS_COMPILED, advice_on_speed
-from quorate.kv.formats.entries import Request, encode_request
+from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.requests.results import encode_write_reply
 
@@ -127,8 +127,8 @@ def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
 def test_large_counters_leak_no_memory():
     machine = KeyValueMachine()
     machine.enter(index=1, date_ms=1, level=2)
-    machine.apply(encode_request(Request(0, "", [b"SET", b"n", b"%d" % 2**62])))
-    increment = encode_request(Request(0, "", [b"INCR", b"n"]))
+    machine.apply(encode_request(LoggedCommand(0, "", [b"SET", b"n", b"%d" % 2**62])))
+    increment = encode_request(LoggedCommand(0, "", [b"INCR", b"n"]))
     before = sys.getallocatedblocks()
     for n in range(1, 10_000):
         assert encode_write_reply(machine.apply(increment), 2) == b":%d\r\n" % (2**62 + n)

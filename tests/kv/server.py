@@ -3,7 +3,13 @@
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats import level1
-from quorate.kv.formats.entries import Request, Transaction, Watched, decode_reply, encode_request
+from quorate.kv.formats.entries import (
+    LoggedCommand,
+    Transaction,
+    Watched,
+    decode_reply,
+    encode_request,
+)
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query, read
 from quorate.wire.announcement import LEVELS
@@ -37,7 +43,9 @@ class Server:
         encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         if COMMANDS[encoded[0]].level == 1 and database == 0 and not has_options(encoded):
             return decode_reply(self.machine.apply(level1.encode_command(encoded)))
-        return decode_reply(self.machine.apply(encode_request(Request(database, "", encoded))))
+        return decode_reply(
+            self.machine.apply(encode_request(LoggedCommand(database, "", encoded)))
+        )
 
     def read(self, *words, database=0):
         """Returns the reply to a read."""

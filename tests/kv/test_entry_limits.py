@@ -9,8 +9,8 @@ from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
 from quorate.kv.data.keyspace import MAX_EXCESS_BYTES
 from quorate.kv.formats.entries import (
+    LoggedCommand,
     ProposeMaxMemory,
-    Request,
     SetMaxMemory,
     SetMaxWork,
     Transaction,
@@ -181,7 +181,7 @@ def test_set_under_a_limit_keeps_its_position_in_an_entry_of_level_6():
 
 
 def encode_words(*words):
-    return encode_request(Request(0, "", [*words]))
+    return encode_request(LoggedCommand(0, "", [*words]))
 
 
 @pytest.mark.parametrize("words", [("SET", "k"), ("HSET", "k", "f"), ("SETRANGE", "k", 0)])
@@ -352,13 +352,13 @@ def test_long_transaction_with_a_malformed_call_changes_nothing(wrong):
 
 def test_many_words_are_decoded_in_slices():
     words = [b"RPUSH", b"k", *[b"%d" % n for n in range(70_000)], b"", bytes(300), bytes(70_000)]
-    request = Request(3, "7", words)
+    request = LoggedCommand(3, "7", words)
     decoded, pauses = run_in_slices(lambda: decode_long_write(encode_request(request)))
     assert decoded == request
     assert pauses > 30
     calls = [(1, [b"PING"]), (2, words)]
     assert [*decode_long_write(encode_request(Transaction("", [], calls)))] == calls
-    assert Server().apply(Request(0, "", [*words, 5])) == MALFORMED
+    assert Server().apply(LoggedCommand(0, "", [*words, 5])) == MALFORMED
 
 
 def test_copies_of_a_long_reply_have_pause_points_between_them():

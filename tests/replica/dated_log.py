@@ -2,7 +2,7 @@
 
 from quorate.archive.replay import Replay
 from quorate.codec.batch import OpenSession, Submission, encode_batch
-from quorate.kv.formats.entries import Request, decode_reply, encode_request
+from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.kv.query import read
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.replica.records import LevelChange
@@ -60,7 +60,7 @@ class DatedLog:
         return decode_reply(result.outcomes[0])
 
     def write(self, *words):
-        return self.submit(Request(0, "", encoded(words)))
+        return self.submit(LoggedCommand(0, "", encoded(words)))
 
     def read(self, *words):
         return self.state.query(read(*encoded(words)))

@@ -20,7 +20,7 @@ _LONGEST_POLL_S = 0.2
 class CommandChannel(Protocol):
     """A connection to a node. Its errors pass through the functions here."""
 
-    def submit(self, *words: bytes) -> None:
+    def submit(self, *arguments: bytes) -> None:
         """Sends a command."""
 
     async def next_reply(self) -> ReceivedReply:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorate.kv.formats.entries import Request, Transaction
+from quorate.kv.formats.entries import LoggedCommand, Transaction
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import FirstWrite, as_request, decode_write
 from quorate.replica.failures import ApplyError, Place
@@ -46,24 +46,26 @@ def _describe_command(command: bytes) -> str:
     write = decode_write(command)
     if isinstance(write, FirstWrite):
         write = as_request(write)
-    if isinstance(write, Request):
-        return f"{_name(write.words)}{_keys([write.words])} in database {write.database}"
+    if isinstance(write, LoggedCommand):
+        return f"{_name(write.arguments)}{_keys([write.arguments])} in database {write.database}"
     if isinstance(write, Transaction):
-        calls = [words for _, words in write.calls]
+        calls = [arguments for _, arguments in write.calls]
         names = _listed(dict.fromkeys(map(_name, calls)))
         return f"a transaction of {names}{_keys(calls)}"
     return "a change of users or settings"
 
 
-def _name(words: list[bytes]) -> str:
-    return words[0].decode() if words and words[0] in TRANSACTED else "an unknown command"
+def _name(arguments: list[bytes]) -> str:
+    return (
+        arguments[0].decode() if arguments and arguments[0] in TRANSACTED else "an unknown command"
+    )
 
 
 def _keys(calls: list[list[bytes]]) -> str:
     keys: dict[bytes, None] = {}
-    for words in calls:
-        if words and words[0] in TRANSACTED and len(keys) <= _SHOWN:
-            used = TRANSACTED[words[0]].used_keys(words)
+    for arguments in calls:
+        if arguments and arguments[0] in TRANSACTED and len(keys) <= _SHOWN:
+            used = TRANSACTED[arguments[0]].used_keys(arguments)
             keys.update((key, None) for key, _ in used[: _SHOWN + 1])
     return f" on {_listed(map(_quoted, keys))}" if keys else ""
 

@@ -115,10 +115,12 @@ class LeaderClient:
         """Returns the status of one server; None if it does not answer soon."""
         return await ask_status(server, timeout_s=self._answer_timeout_s, access=self._access)
 
-    async def ask_node(self, server: str, *words: bytes) -> ReceivedReply:
+    async def ask_node(self, server: str, *arguments: bytes) -> ReceivedReply:
         """Sends a command to one server; returns None if it does not answer soon."""
         try:
-            return await ask(server, *words, timeout_s=self._answer_timeout_s, access=self._access)
+            return await ask(
+                server, *arguments, timeout_s=self._answer_timeout_s, access=self._access
+            )
         except AccessRefusedError as error:
             raise CommandFailure(with_advice(error)) from error
         except NoAnswerError:
@@ -176,7 +178,7 @@ class LeaderClient:
 
     async def order(
         self,
-        words: Sequence[str | int],
+        arguments: Sequence[str | int],
         is_done: Callable[[NodeStatus], bool],
         watch: Callable[[NodeStatus], None] = lambda _status: None,
         *,
@@ -187,7 +189,7 @@ class LeaderClient:
         """Repeats an order until it has taken effect.
 
         Args:
-            words: the arguments of the command.
+            arguments: the arguments of the command.
             is_done: tells from the leader's status whether the order has taken effect.
             watch: called with each status of the leader until then.
             command: the name of the command.
@@ -203,7 +205,7 @@ class LeaderClient:
         """
         is_accepted = self._is_unanswered = False
         complaint = (
-            f"the change `{' '.join(map(str, words))}` was not confirmed within "
+            f"the change `{' '.join(map(str, arguments))}` was not confirmed within "
             f"{self._timeout_s:g} s, but may still take effect: check with `{check_with}`"
         )
         while True:
@@ -225,7 +227,7 @@ class LeaderClient:
             # If no change is in progress, an order that was accepted was lost with its leader.
             elif not is_accepted or status.configuration_is_committed:
                 conditions = order_conditions(status, member)
-                is_accepted = await self._send(command, words, conditions) or is_accepted
+                is_accepted = await self._send(command, arguments, conditions) or is_accepted
             await self.pause(complaint, ExitStatus.OUTCOME_UNKNOWN)
 
     async def pause(self, complaint: str, status: ExitStatus = ExitStatus.FAILED) -> None:
@@ -239,12 +241,12 @@ class LeaderClient:
             raise CommandFailure(complaint, status)
 
     async def _send(
-        self, name: bytes, words: Sequence[str | int], conditions: Sequence[str]
+        self, name: bytes, arguments: Sequence[str | int], conditions: Sequence[str]
     ) -> bool:
         """Sends an order to the leader; returns whether the leader has accepted it."""
         assert self._leader is not None, "its status was asked for before"
         server, member = self._leader
-        encoded = [str(word).encode() for word in (*words, *conditions)]
+        encoded = [str(word).encode() for word in (*arguments, *conditions)]
         command = command_to_member(member, name, *encoded)
         try:
             reply = await ask(
@@ -264,7 +266,7 @@ class LeaderClient:
             self._may_have_ordered = True
             return True
         if conditions and reply.text.startswith(_STAMP_UNKNOWN):
-            return await self._send(name, words, ())
+            return await self._send(name, arguments, ())
         if reply.code in TEMPORARY_CODES:
             return False
         if self._is_unanswered:

@@ -56,8 +56,8 @@ async def add_member(
         is_in = known is not None and known.data_id == new.data_id and (learner or known.votes)
         return is_in and status.configuration_is_committed
 
-    words: list[str | int] = ["ADD", new.id, new.peer_address, new.client_address, new.data_id]
-    return await leader.order(words + (["LEARNER"] if learner else []), is_done, watch)
+    arguments: list[str | int] = ["ADD", new.id, new.peer_address, new.client_address, new.data_id]
+    return await leader.order(arguments + (["LEARNER"] if learner else []), is_done, watch)
 
 
 async def remove_member(
@@ -81,8 +81,8 @@ async def remove_member(
             is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
         return is_gone and status.configuration_is_committed
 
-    words: list[str | int] = ["REMOVE", member.id]
-    await leader.order(words + (["FORCE"] if force else []), is_done, member=member)
+    arguments: list[str | int] = ["REMOVE", member.id]
+    await leader.order(arguments + (["FORCE"] if force else []), is_done, member=member)
 
 
 # --------------------------------------------------------------------- checks of a new node

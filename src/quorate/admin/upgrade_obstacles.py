@@ -107,7 +107,7 @@ def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
         return [f"node {leader.id} has only just become the leader"]
     states = member_states(earlier, later)
     needed = [state for state in states if state.member.votes and state.member.id != stopped]
-    found = [describe_trouble(state, later) for state in needed if state.trouble]
+    found = [describe_error(state, later) for state in needed if state.trouble]
     if leader.commit_index < goal.last_index:
         found.append(f"the leader has not committed its entry {goal.last_index}: {_EXPLAIN}")
     found += _changes_under_way(leader)
@@ -135,7 +135,7 @@ def _against_failover(status: NodeStatus) -> FindingStatus | None:
     return next((each for each in findings_of(status) if each.prevents_failover), None)
 
 
-def describe_trouble(state: MemberState, seen: Survey) -> str:
+def describe_error(state: MemberState, seen: Survey) -> str:
     """Says what is wrong with a member, and what to do."""
     member = state.member
     text = f"node {member.id} {state.trouble}"

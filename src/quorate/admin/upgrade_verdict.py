@@ -11,7 +11,7 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey
 from quorate.admin.upgrade_obstacles import (
     MemberState,
-    describe_trouble,
+    describe_error,
     member_states,
     obstacles,
     sort_findings,
@@ -218,7 +218,7 @@ def _unconfirmed(
     found = []
     for state, member in zip(states, members, strict=True):
         if state.trouble:
-            found.append(describe_trouble(state, seen))
+            found.append(describe_error(state, seen))
         elif member.latest_level != level:
             found.append(
                 f"node {member.id} does not offer level {level}, which is a draft: start all "

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.archive.clock_offset import ClockOffsets
-from quorate.archive.errors import NoSuchMomentError, reading
+from quorate.archive.errors import NoSuchPointInTimeError, reading
 from quorate.archive.names import format_date
 from quorate.archive.replay import Position
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
@@ -156,7 +156,7 @@ class DateSearch:
             clock_ms: what this machine's clock shows; None if that is not to count.
 
         Raises:
-            NoSuchMomentError: the date does not stand for one state.
+            NoSuchPointInTimeError: the date does not stand for one state.
         """
         last, crossings = self._last, list(self._crossings)
         if last is None:
@@ -167,7 +167,7 @@ class DateSearch:
         real = [each for each in crossings if not (each.is_jump and self._error(each, clock_ms))]
         wanted = format_date(self._date_ms)
         if len(real) > 1:
-            raise NoSuchMomentError(
+            raise NoSuchPointInTimeError(
                 f"{source} has {wanted} {'twice' if len(real) == 2 else 'several times'}, because "
                 f"the cluster's date was set back: {' and '.join(map(str, real))}. Give an index "
                 "as --at"
@@ -177,7 +177,7 @@ class DateSearch:
         crossing = (real or crossings)[-1]
         # One node's clock is too little for a refusal.
         if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
-            raise NoSuchMomentError(
+            raise NoSuchPointInTimeError(
                 f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
                 f"{self._error(crossing, clock_ms)}. For the state before the jump, give --at "
                 f"{crossing.before.index}"
@@ -192,7 +192,7 @@ class DateSearch:
         if crossing.after is not None:
             nearest = f"{crossing.before.position} and {crossing.after.position}"
             reason = f"the nearest moments are {nearest}: give the index of one as --at"
-        raise NoSuchMomentError(f"{source} does not have {wanted}; {reason}")
+        raise NoSuchPointInTimeError(f"{source} does not have {wanted}; {reason}")
 
     def _is_in_future(self, clock_ms: int | None) -> bool:
         """Whether the log ends later than this machine's clock shows."""

@@ -12,7 +12,7 @@ class DamageError(ArchiveError):
     """An object is not what was written. Others may hold the same entries."""
 
 
-class NoSuchMomentError(ArchiveError):
+class NoSuchPointInTimeError(ArchiveError):
     """The archive does not have the moment; the text names the nearest ones."""
 
 

@@ -6,9 +6,9 @@ Read-only. A directory does not say how much of its log was committed, so all of
 from contextlib import closing
 
 from quorate.archive.date_search import DateSearch, read_head
-from quorate.archive.errors import DamageError, NoSuchMomentError
+from quorate.archive.errors import DamageError, NoSuchPointInTimeError
 from quorate.archive.memory import load_memory
-from quorate.archive.points_in_time import LATEST, Moment, advice_on_unix_time
+from quorate.archive.points_in_time import LATEST, PointInTime, advice_on_unix_time
 from quorate.archive.replay import Position, Replay
 from quorate.codec.batch import Submission, decode_batch
 from quorate.codec.errors import DecodeError
@@ -86,11 +86,11 @@ class NodeData:
         commands = [c for each in operations if isinstance(each, Submission) for c in each.commands]
         return commands[place.position - 1] if place.position <= len(commands) else None
 
-    def locate(self, moment: Moment, *, clock_ms: int) -> tuple[Moment, tuple[str, ...]]:
+    def locate(self, moment: PointInTime, *, clock_ms: int) -> tuple[PointInTime, tuple[str, ...]]:
         """Returns the moment to `replay` for one that an operator gave, and remarks on it.
 
         Raises:
-            NoSuchMomentError: it is a date that does not stand for one state.
+            NoSuchPointInTimeError: it is a date that does not stand for one state.
         """
         if moment.date_ms is None:
             return moment, ()
@@ -103,7 +103,7 @@ class NodeData:
             if entry.index > search.index:
                 search.add_entry(entry, {})
         found = search.conclude(self.location, clock_ms=clock_ms)
-        return moment if found.index is None else Moment(index=found.index), found.remarks
+        return moment if found.index is None else PointInTime(index=found.index), found.remarks
 
     @property
     def _has_whole_log(self) -> bool:
@@ -113,11 +113,13 @@ class NodeData:
     def _snapshot_name(self) -> str:
         return snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
 
-    def replay(self, moment: Moment = LATEST, interceptor: Interceptor | None = None) -> Replay:
+    def replay(
+        self, moment: PointInTime = LATEST, interceptor: Interceptor | None = None
+    ) -> Replay:
         """Returns the state at a moment.
 
         Raises:
-            NoSuchMomentError: the moment is before the snapshot or after the log.
+            NoSuchPointInTimeError: the moment is before the snapshot or after the log.
             ApplyError: a command has failed.
             ArchiveError: the snapshot cannot be read.
         """
@@ -141,7 +143,7 @@ class NodeData:
                 raise self._lacks(moment, reason)
         return replay
 
-    def _begin(self, moment: Moment) -> Replay:
+    def _begin(self, moment: PointInTime) -> Replay:
         """Returns the latest state in the directory that is not after the moment."""
         first = Position(self.snapshot_index)
         if self.snapshot_index == 0:
@@ -157,9 +159,9 @@ class NodeData:
             return Replay()
         raise self._lacks(moment, f"it begins with the snapshot of {first}")
 
-    def _lacks(self, moment: Moment, reason: str) -> NoSuchMomentError:
-        return NoSuchMomentError(f"{self.location} does not have {moment}; {reason}")
+    def _lacks(self, moment: PointInTime, reason: str) -> NoSuchPointInTimeError:
+        return NoSuchPointInTimeError(f"{self.location} does not have {moment}; {reason}")
 
 
-def _is_after(date_ms: int | None, moment: Moment) -> bool:
+def _is_after(date_ms: int | None, moment: PointInTime) -> bool:
     return date_ms is not None and moment.date_ms is not None and date_ms > moment.date_ms

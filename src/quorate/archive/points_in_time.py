@@ -3,14 +3,14 @@
 from dataclasses import dataclass
 
 from quorate.archive.date_scan import search_archive
-from quorate.archive.errors import NoSuchMomentError
+from quorate.archive.errors import NoSuchPointInTimeError
 from quorate.archive.names import ArchivedSnapshot, format_date
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Position, Replay
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Moment:
+class PointInTime:
     """The state after the entry with an index, or the state at a date."""
 
     index: int | None = None
@@ -27,30 +27,32 @@ class Moment:
         return "its latest moment" if self.date_ms is None else format_date(self.date_ms)
 
 
-LATEST = Moment()
+LATEST = PointInTime()
 """The state after the last entry in the archive."""
 
 
-def replay_moment(reader: ArchiveReader, moment: Moment, *, clock_ms: int | None = None) -> Replay:
+def replay_to_point_in_time(
+    reader: ArchiveReader, moment: PointInTime, *, clock_ms: int | None = None
+) -> Replay:
     """Returns the state at a moment. `reader.damage` names damage that it has gone around.
 
     `clock_ms`, this machine's clock, helps to tell whether the dates in the archive were right.
 
     Raises:
-        NoSuchMomentError: the moment is outside the archive, in a gap, or behind damage; or it is a
-            date that does not stand for one state.
+        NoSuchPointInTimeError: the moment is outside the archive, in a gap, or behind damage; or it
+            is a date that does not stand for one state.
         ArchiveError: the archive cannot be read.
     """
     if moment.date_ms is None:
         return _replay(reader, moment)
     source = f"the archive {reader.archive.location}"
     found = search_archive(reader, moment.date_ms).conclude(source, clock_ms=clock_ms)
-    replay = _replay(reader, moment if found.index is None else Moment(index=found.index))
+    replay = _replay(reader, moment if found.index is None else PointInTime(index=found.index))
     replay.remarks = found.remarks
     return replay
 
 
-def _replay(reader: ArchiveReader, moment: Moment) -> Replay:
+def _replay(reader: ArchiveReader, moment: PointInTime) -> Replay:
     snapshots = reader.archive.snapshots()
     following = next(filter(moment.is_before, snapshots), None)
     earlier = snapshots if following is None else snapshots[: snapshots.index(following)]
@@ -89,11 +91,11 @@ def advice_on_unix_time(index: int) -> str:
 
 def _refusal(
     reader: ArchiveReader,
-    wanted: Moment,
+    wanted: PointInTime,
     reached: Position,
     following: ArchivedSnapshot | None,
     last_index: int,
-) -> NoSuchMomentError:
+) -> NoSuchPointInTimeError:
     if reached.index == 0:
         reason = "`quorate verify` shows the moments that it has"
     elif following is not None:
@@ -106,6 +108,6 @@ def _refusal(
     if wanted.index is not None and (wanted.index > last_index or reached.index == 0):
         reason += advice_on_unix_time(wanted.index)
     damage = "".join(f". {text}" for text in reader.damage)
-    return NoSuchMomentError(
+    return NoSuchPointInTimeError(
         f"the archive {reader.archive.location} does not have {wanted}; {reason}{damage}"
     )

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.kv.formats.entries import encode_reply
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import Member
@@ -55,7 +55,9 @@ def make_cluster_without(
     """Like `make_new_cluster`, for a log in which exactly the commands at these places fail."""
     foundation = make_new_cluster(disk, cluster_id=cluster_id, member=member).foundation
     assert foundation is not None
-    replay = NodeData(disk).replay(Moment(index=foundation.index - 1), skipping(frozenset(places)))
+    replay = NodeData(disk).replay(
+        PointInTime(index=foundation.index - 1), skipping(frozenset(places))
+    )
     state = replay.state
     state.apply(Entry(foundation.index, foundation.term + 1, state.time_ms, EntryKind.NO_OP))
     write_snapshot(disk, replay, foundation.configuration)

@@ -5,7 +5,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from quorate.archive.names import ArchivedSnapshot
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Position, Replay
 
@@ -41,7 +41,7 @@ class Findings:
         return [(end + 1, beginning - 1) for end, beginning in pairs if end + 1 < beginning]
 
 
-def verify_archive(reader: ArchiveReader, *, since: Moment | None = None) -> Findings:
+def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -> Findings:
     """Reads all that is needed for the moments from `since` on; by default, for all moments.
 
     Raises:

@@ -28,9 +28,9 @@ from quorate.kv.formats.entries import (
     LONG_WRITE_BYTES,
     OK_REPLY,
     ChosenSetting,
+    LoggedCommand,
     LongTransaction,
     ProposeMaxMemory,
-    Request,
     SetComparePeriod,
     SetMaxMemory,
     SetMaxWork,
@@ -40,8 +40,8 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.query import Figures, Query
 from quorate.kv.table.access import categories_of
-from quorate.kv.table.context import STEPS_PER_PAUSE, Call
-from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORD_STEPS, WORK_LEVEL
+from quorate.kv.table.context import STEPS_PER_PAUSE, Context
+from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORK_LEVEL
 from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.slices import pause_point
@@ -60,7 +60,7 @@ class KeyValueMachine:
         max_value_bytes: the longest value that is accepted. All servers of a cluster have to begin
             with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
             to `LARGEST_VALUE_BYTES`.
-        steps_per_pause: see `Call`.
+        steps_per_pause: see `Context`.
 
     Attributes:
         users: as of the last entry; read-only.
@@ -84,7 +84,7 @@ class KeyValueMachine:
         self.is_entry_spent = False
         self._queries = 0
         self._date_ms = 0
-        self._call = Call(self._keyspace, steps_per_pause)
+        self._context = Context(self._keyspace, steps_per_pause)
         self._set_users(FIRST_USERS)
         self._noted_counts: dict[int, tuple[int, int, int]] = {}
         self._note_figures()
@@ -96,10 +96,10 @@ class KeyValueMachine:
         self._note_figures()
         if level > 1:
             if level != self._level:
-                self._level = self._call.level = level
+                self._level = self._context.level = level
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
-            self._call.index = self._keyspace.clock.index = index
+            self._context.index = self._keyspace.clock.index = index
             self._position = self.entry_steps = 0
             self.is_entry_spent = False
             self._date_ms = date_ms
@@ -153,19 +153,19 @@ class KeyValueMachine:
             return OK_REPLY
         if not is_short:
             pause_point()
-        self._call.steps = 0
+        self._context.steps = 0
         try:
             reply = self._apply(decoded, len(command))
         except CommandError as error:
             reply = encode_reply(ErrorReply(error.code, error.text))
         if self._level >= WORK_LEVEL:
-            self._call.steps += len(reply) // COPIED_PER_STEP
-        self._count_steps(self._call.steps)
+            self._context.steps += len(reply) // COPIED_PER_STEP
+        self._count_steps(self._context.steps)
         return reply
 
     def _apply(self, write: AnyWrite, size: int) -> bytes:
         """Executes a write that had this many bytes."""
-        if type(write) is Request:
+        if type(write) is LoggedCommand:
             return self._execute(write, size)
         if type(write) is Transaction:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
@@ -187,7 +187,7 @@ class KeyValueMachine:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or isinstance(write, level1.Append) or self._keyspace.is_full:
             return False
-        self._call.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
+        self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True
 
     def _change_users(self, change: UserChange) -> bytes:
@@ -195,7 +195,7 @@ class KeyValueMachine:
             return level1.MALFORMED
         users, reply = apply_change(self.users, change)
         if users != self.users:
-            self._set_users(msgspec.structs.replace(users, index=self._call.index))
+            self._set_users(msgspec.structs.replace(users, index=self._context.index))
         return encode_reply(reply)
 
     def _change_setting(self, change: ChosenSetting) -> bytes:
@@ -231,14 +231,14 @@ class KeyValueMachine:
     def _must_check(self, user: str) -> bool:
         return user not in self._unrestricted and self._level >= USERS_LEVEL
 
-    def _begin(self, database: int) -> Call:
+    def _begin(self, database: int) -> Context:
         """Prepares the execution of the next command in the present entry."""
-        call = self._call
-        call.database = self._keyspace.databases[database]
-        call.time_ms = self._keyspace.clock.now_ms
-        call.max_reply_bytes = transaction_budget.MAX_REPLY_BYTES
-        call.position = self._position = self._position + 1
-        return call
+        context = self._context
+        context.database = self._keyspace.databases[database]
+        context.time_ms = self._keyspace.clock.now_ms
+        context.max_reply_bytes = transaction_budget.MAX_REPLY_BYTES
+        context.position = self._position = self._position + 1
+        return context
 
     def _execute_transaction(
         self, user: str, watched: list[Watched], calls: transactions.Calls, size: int
@@ -252,15 +252,15 @@ class KeyValueMachine:
             return level1.MALFORMED
         if any(each.database >= DATABASES for each in watched):
             return level1.MALFORMED
-        self._call.check_permission = None
+        self._context.check_permission = None
         if self._must_check(user):
             sender = self.users.find(user)
             transactions.check(watched, calls, sender)
-            self._call.check_permission = sender.check
+            self._context.check_permission = sender.check
         if keyspace.is_full and any(command.may_add_data for command in commands):
             raise out_of_memory()
         if self._level >= WORK_LEVEL:
-            self._call.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
+            self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
         if watched and transactions.is_outdated(watched, keyspace):
             return encode_reply(NULL_ARRAY)
         if self._level < WORK_LEVEL:
@@ -272,10 +272,10 @@ class KeyValueMachine:
         """Executes the commands of a transaction, up to level 6."""
         budget = transaction_budget.Budget()
         replies: list[Reply] = []
-        for database, words in calls:
-            command = transactions.TRANSACTED[words[0]]
+        for database, arguments in calls:
+            command = transactions.TRANSACTED[arguments[0]]
             replies.append(
-                transaction_budget.execute(self._begin(database), command, words, budget)
+                transaction_budget.execute(self._begin(database), command, arguments, budget)
             )
             self._keyspace.free_excess()
             pause_point()
@@ -290,7 +290,9 @@ class KeyValueMachine:
         if has_scripts:
             keyspace.scripts.begin_recording()
         try:
-            reply = [execution.execute(self._begin(database), words) for database, words in calls]
+            reply = [
+                execution.execute(self._begin(database), arguments) for database, arguments in calls
+            ]
         except CommandError as error:
             reply = transactions.aborted(error)
         if isinstance(reply, ErrorReply):
@@ -302,30 +304,30 @@ class KeyValueMachine:
         keyspace.end_recording()
         return reply
 
-    def _execute(self, request: Request, size: int) -> bytes:
-        words, keyspace = request.words, self._keyspace
-        command = COMMANDS.get(words[0]) if words else None
+    def _execute(self, request: LoggedCommand, size: int) -> bytes:
+        arguments, keyspace = request.arguments, self._keyspace
+        command = COMMANDS.get(arguments[0]) if arguments else None
         if command is None or command.level > self._level or self._level == 1:
             return level1.MALFORMED
         try:
-            call = self._begin(request.database)
+            context = self._begin(request.database)
         except IndexError:
             return level1.MALFORMED
-        call.check_permission = None
+        context.check_permission = None
         if self._must_check(request.user):
-            call.check_permission = check = self.users.find(request.user).check
-            check(command, words)
+            context.check_permission = check = self.users.find(request.user).check
+            check(command, arguments)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
         counts_all_work = self._level >= WORK_LEVEL
         if counts_all_work:
-            call.spend(COMMAND_STEPS + WORD_STEPS * len(words) + size // COPIED_PER_STEP)
-            call.max_reply_bytes = keyspace.max_reply_bytes
+            context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
+            context.max_reply_bytes = keyspace.max_reply_bytes
         elif command.level >= COLLECTIONS_LEVEL:
-            call.max_reply_bytes = LARGEST_VALUE_BYTES
-        reply = command.execute_in_entry(call, words)
-        while len(words) > _WORDS_FREED_AT_ONCE:
-            del words[-_WORDS_FREED_AT_ONCE:]
+            context.max_reply_bytes = LARGEST_VALUE_BYTES
+        reply = command.execute_in_entry(context, arguments)
+        while len(arguments) > _WORDS_FREED_AT_ONCE:
+            del arguments[-_WORDS_FREED_AT_ONCE:]
             pause_point()
         if type(reply) is int:
             return _encode(reply)
@@ -338,23 +340,25 @@ class KeyValueMachine:
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""
-        call = self._call
-        call.database = self._keyspace.databases[query.database]
-        call.time_ms = self._date_ms
-        call.max_reply_bytes = query.max_reply_bytes
-        call.steps = 0
+        context = self._context
+        context.database = self._keyspace.databases[query.database]
+        context.time_ms = self._date_ms
+        context.max_reply_bytes = query.max_reply_bytes
+        context.steps = 0
         self._queries -= 1
-        call.position = self._queries  # reads between two entries get random numbers of their own
+        context.position = (
+            self._queries
+        )  # reads between two entries get random numbers of their own
         user = query.user
         try:
             if user is not None and self._must_check(user):
-                self.users.find(user).check(query.command, query.words)
-            call.spend_from_level_7(COMMAND_STEPS + WORD_STEPS * len(query.words))
-            reply = query.command.execute(call, query.words)
+                self.users.find(user).check(query.command, query.arguments)
+            context.spend_from_level_7(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
+            reply = query.command.execute(context, query.arguments)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
         if type(reply) is bytes and self._level >= WORK_LEVEL:  # arrays are paid by their commands
-            call.steps += len(reply) // COPIED_PER_STEP
+            context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
     def figures(self, *, is_entry_open: bool) -> Figures:
@@ -393,7 +397,7 @@ class KeyValueMachine:
     @property
     def last_steps(self) -> int:
         """How much work the last read has done."""
-        return self._call.steps
+        return self._context.steps
 
     # ------------------------------------------------------------------ the whole state
 

@@ -11,14 +11,14 @@ class Query(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         command: what to execute.
-        words: its name and arguments.
+        arguments: its name and arguments.
         database: the one that the connection has chosen.
         max_reply_bytes: a reply must not be larger.
         user: the id of the sender; None for the node itself.
     """
 
     command: Command
-    words: list[bytes]
+    arguments: list[bytes]
     database: int = 0
     max_reply_bytes: int = 32 * 1024 * 1024
     user: str | None = None
@@ -43,6 +43,6 @@ class Figures(msgspec.Struct, frozen=True):
     compare_period_s: int
 
 
-def read(*words: bytes, database: int = 0) -> Query:
+def read(*arguments: bytes, database: int = 0) -> Query:
     """Returns the query of a command: its name in capitals, and arguments."""
-    return Query(COMMANDS[words[0]], [*words], database)
+    return Query(COMMANDS[arguments[0]], [*arguments], database)

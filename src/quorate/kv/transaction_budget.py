@@ -5,7 +5,7 @@ from quorate.kv.commands.strings.lcs import lcs_work
 from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
@@ -36,57 +36,57 @@ class Budget:
         self._work -= size
 
 
-def execute(call: Call, command: Command, words: list[bytes], budget: Budget) -> Reply:
+def execute(context: Context, command: Command, arguments: list[bytes], budget: Budget) -> Reply:
     """Executes one command of a transaction.
 
     Args:
-        call: for this command.
+        context: for this command.
         command: the command.
-        words: its name in capitals, and arguments.
+        arguments: its name in capitals, and arguments.
         budget: of the transaction.
     """
-    call.max_reply_bytes = budget.reply_bytes
+    context.max_reply_bytes = budget.reply_bytes
     try:
-        budget.look_at(_work(call, command, words))
-        key = command.returned_key(words)
+        budget.look_at(_work(context, command, arguments))
+        key = command.returned_key(arguments)
         if key is not None:  # this write must not take effect if its reply is refused
-            call.check_reply(_length(call, key))
-        reply = command.execute_in_entry(call, words)
+            context.check_reply(_length(context, key))
+        reply = command.execute_in_entry(context, arguments)
         size = reply_bytes(reply)
         if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
-            call.check_reply(size)
+            context.check_reply(size)
     except CommandError as error:
         return ErrorReply(error.code, error.text)
     budget.reply_bytes = max(0, budget.reply_bytes - size)
     return reply
 
 
-def _length(call: Call, *keys: bytes) -> int:
+def _length(context: Context, *keys: bytes) -> int:
     """Returns the total length of some strings."""
-    values = [call.database.get(key) for key in keys]
+    values = [context.database.get(key) for key in keys]
     return sum(len(value) for value in values if isinstance(value, String))
 
 
-def _work(call: Call, command: Command, words: list[bytes]) -> int:
+def _work(context: Context, command: Command, arguments: list[bytes]) -> int:
     """Returns about how many bytes a command looks at, if it can take long."""
     if command.group == "bitmap":
-        length = _length(call, *command.syntax.keys_of(words))
+        length = _length(context, *command.syntax.keys_of(arguments))
         # Level 2 counts only the strings, and never changes.
-        return length if command.level == 2 else length + _WORK_PER_KEY * len(words)
-    match words[0]:
+        return length if command.level == 2 else length + _WORK_PER_KEY * len(arguments)
+    match arguments[0]:
         case b"KEYS":
-            return _WORK_PER_KEY * len(call.database)
+            return _WORK_PER_KEY * len(context.database)
         case b"COPY" | b"MOVE":
-            value = call.database.get(words[1])
+            value = context.database.get(arguments[1])
             if value is None or isinstance(value, String):
                 return len(value or b"") // _COPIED_PER_WORK
-            return _WORK_PER_KEY * len(value) if words[0] == b"COPY" else 0
+            return _WORK_PER_KEY * len(value) if arguments[0] == b"COPY" else 0
         case b"LCS":
-            return lcs_work(_length(call, words[1]), _length(call, words[2]))
+            return lcs_work(_length(context, arguments[1]), _length(context, arguments[2]))
         case b"MEMORY":
-            return _WORK_PER_KEY * MAX_SAMPLES if len(words) > 3 else 0  # with SAMPLES
-        case b"OBJECT" if call.level >= COLLECTIONS_LEVEL and len(words) == 3:
-            return _WORK_PER_MEMBER * inspected_members(call.database.get(words[2]))
+            return _WORK_PER_KEY * MAX_SAMPLES if len(arguments) > 3 else 0  # with SAMPLES
+        case b"OBJECT" if context.level >= COLLECTIONS_LEVEL and len(arguments) == 3:
+            return _WORK_PER_MEMBER * inspected_members(context.database.get(arguments[2]))
         case b"SCAN" | b"RANDOMKEY":
             return _WORK_PER_KEY * _SCANNED_KEYS
         case _:

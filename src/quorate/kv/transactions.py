@@ -15,9 +15,9 @@ from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
 from quorate.kv.errors import UNDONE, CommandError, NoRoomError, TooMuchWorkError
 from quorate.kv.formats.entries import Watched
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
-from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP, WORD_STEPS
+from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import in_parts, pause_point
@@ -35,8 +35,8 @@ Calls = Iterable[tuple[int, list[bytes]]]
 def commands_of(calls: Calls, level: int) -> set[Command] | None:
     """Returns the commands that are called; None if this level lacks one, or a database."""
     commands: set[Command] = set()
-    for database, words in calls:
-        command = TRANSACTED.get(words[0]) if words else None
+    for database, arguments in calls:
+        command = TRANSACTED.get(arguments[0]) if arguments else None
         if command is None or command.level > level or database >= DATABASES:
             return None
         commands.add(command)
@@ -48,9 +48,9 @@ def check(watched: list[Watched], calls: Calls, user: User) -> None:
     for each in watched:
         user.check_watched(each.key)
         pause_point()
-    for _, words in calls:
-        if words[0] in COMMANDS:
-            user.check(COMMANDS[words[0]], words)
+    for _, arguments in calls:
+        if arguments[0] in COMMANDS:
+            user.check(COMMANDS[arguments[0]], arguments)
             pause_point()
 
 
@@ -78,44 +78,44 @@ class Execution:
         self._reply_bytes = 0
         self._last_error = ErrorReply("ERR")
 
-    def execute(self, call: Call, words: list[bytes]) -> Reply:
+    def execute(self, context: Context, arguments: list[bytes]) -> Reply:
         """Executes the next command, and returns its reply or its error.
 
         Raises:
             CommandError: the transaction has to be undone.
         """
-        command = TRANSACTED[words[0]]
-        call.spend(COMMAND_STEPS + WORD_STEPS * len(words))
-        call.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
+        command = TRANSACTED[arguments[0]]
+        context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
+        context.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
         try:
-            reply = self._run(call, command, words)
+            reply = self._run(context, command, arguments)
         except CommandError as error:
-            if isinstance(error, (TooMuchWorkError, NoRoomError)) or call.keyspace.must_undo:
+            if isinstance(error, (TooMuchWorkError, NoRoomError)) or context.keyspace.must_undo:
                 raise
-            reply = self._count_failure(call, error)
+            reply = self._count_failure(context, error)
         if self._reply_bytes > 2 * self._max_reply_bytes:
             raise CommandError(
                 f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
             )
         if command.is_write:
-            call.check_memory(may_add_data=command.may_add_data)
+            context.check_memory(may_add_data=command.may_add_data)
         return reply
 
-    def _run(self, call: Call, command: Command, words: list[bytes]) -> Reply:
-        reply = command.execute_in_entry(call, words)
+    def _run(self, context: Context, command: Command, arguments: list[bytes]) -> Reply:
+        reply = command.execute_in_entry(context, arguments)
         if reply is OK or reply is None or type(reply) is int:
             return reply
         size = reply_bytes(reply, counts_all=True)
-        call.spend(size // COPIED_PER_STEP)
+        context.spend(size // COPIED_PER_STEP)
         if not command.is_write:  # writes check before they change anything
-            call.check_reply(size)
+            context.check_reply(size)
         self._reply_bytes += size
         return reply
 
-    def _count_failure(self, call: Call, error: CommandError) -> ErrorReply:
+    def _count_failure(self, context: Context, error: CommandError) -> ErrorReply:
         reply = ErrorReply(error.code, error.text)
         size = reply_bytes(reply, counts_all=True)
-        call.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
+        context.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
         self._reply_bytes += size
         if reply != self._last_error:  # equal ones share their memory
             self._last_error = reply

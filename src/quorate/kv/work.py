@@ -19,7 +19,7 @@ GREATEST_MAX_WORK_MS: Final = 60_000
 COPIED_PER_STEP: Final = 128
 """Bytes that are copied into new memory, filled or compared."""
 COMMAND_STEPS: Final = 15
-WORD_STEPS: Final = 2
+ARGUMENT_STEPS: Final = 2
 """Every command costs these, and the copies of its arguments and its reply."""
 
 ENTRY_STEPS: Final = 250_000

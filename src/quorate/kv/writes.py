@@ -9,23 +9,23 @@ from quorate.kv.acl.user_changes import UserChange
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats import level1
+from quorate.kv.formats.argument_decoding import decode_arguments
 from quorate.kv.formats.entries import (
+    LoggedCommand,
     LongRequest,
     LongTransaction,
-    Request,
     Setting,
     Transaction,
     encode_request,
 )
-from quorate.kv.formats.word_decoding import decode_words
 from quorate.kv.table.definition import Command
 from quorate.slices import in_parts
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
-AnyWrite = FirstWrite | Request | Transaction | LongTransaction | UserChange | Setting
+AnyWrite = FirstWrite | LoggedCommand | Transaction | LongTransaction | UserChange | Setting
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    FirstWrite | Request | Transaction | UserChange | Setting
+    FirstWrite | LoggedCommand | Transaction | UserChange | Setting
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
     FirstWrite | LongRequest | LongTransaction | UserChange | Setting
@@ -36,36 +36,36 @@ def decode_long_write(encoded: bytes) -> AnyWrite:
     """Does what `decode_write` does, with pause points. The calls of a transaction stay encoded."""
     write: AnyWrite | LongRequest = _decode_long(encoded)
     if isinstance(write, LongRequest):
-        return Request(write.database, write.user, decode_words(write.encoded_words))
+        return LoggedCommand(write.database, write.user, decode_arguments(write.encoded_words))
     return write
 
 
-def is_set_with_options(words: list[bytes]) -> bool:
-    return len(words) > 3 and words[0] == b"SET"
+def is_set_with_options(arguments: list[bytes]) -> bool:
+    return len(arguments) > 3 and arguments[0] == b"SET"
 
 
-def encode_write(command: Command, words: list[bytes], database: int, user: str) -> bytes:
+def encode_write(command: Command, arguments: list[bytes], database: int, user: str) -> bytes:
     """Encodes a call of a command, by the user with this id."""
-    if command.level > 1 or database > 0 or user or is_set_with_options(words):
-        return encode_request(Request(database, user, words))
+    if command.level > 1 or database > 0 or user or is_set_with_options(arguments):
+        return encode_request(LoggedCommand(database, user, arguments))
     # The same bytes at every level: a client may repeat a write after the level was raised, and its
     # session knows the write by them.
-    return level1.encode_command(words)
+    return level1.encode_command(arguments)
 
 
-def as_request(write: FirstWrite) -> Request:
+def as_request(write: FirstWrite) -> LoggedCommand:
     """Returns a write of level 1 with the words that its client sent."""
     if isinstance(write, level1.Put):
-        words = [b"SET", write.key, write.value]
+        arguments = [b"SET", write.key, write.value]
     elif isinstance(write, level1.Append):
-        words = [b"APPEND", write.key, write.arg]
+        arguments = [b"APPEND", write.key, write.arg]
     elif isinstance(write, level1.Delete):
-        words = [b"DEL", *write.keys]
+        arguments = [b"DEL", *write.keys]
     else:
-        words = [b"MSET"]
+        arguments = [b"MSET"]
         for pairs in in_parts(write.pairs):
-            words += chain.from_iterable(pairs)
-    return Request(0, ANONYMOUS, words)
+            arguments += chain.from_iterable(pairs)
+    return LoggedCommand(0, ANONYMOUS, arguments)
 
 
 def other_encoding(encoded: bytes) -> bytes:
@@ -74,9 +74,9 @@ def other_encoding(encoded: bytes) -> bytes:
     Before level 4 all writes are anonymous, and a client may repeat one after the level was raised.
     """
     write = decode_write(encoded)
-    if not isinstance(write, (Request, Transaction)):
+    if not isinstance(write, (LoggedCommand, Transaction)):
         write = as_request(write)
     user = ANONYMOUS if write.user else DEFAULT_ID
     if isinstance(write, Transaction):
         return encode_request(Transaction(user, write.watched, write.calls))
-    return encode_write(COMMANDS[write.words[0]], write.words, write.database, user)
+    return encode_write(COMMANDS[write.arguments[0]], write.arguments, write.database, user)

@@ -59,7 +59,7 @@ _OF_THE_CLUSTER = frozenset(
 )
 
 
-class Guard:
+class Authorizer:
     """Guards the connections of one node.
 
     Args:
@@ -83,9 +83,11 @@ class Guard:
         self._parser = parser
         self._raft = raft
         self._limits = limits
-        self._paid_at = {False: 0, True: 0}  # for the refusals so far, by `is_stranger`
+        self._paid_at = {False: 0, True: 0}  # for the refusals so far, by `is_unauthenticated`
 
-    def admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
+    def admits(
+        self, connection: Connection, command: Command, arguments: Arguments, now: int
+    ) -> bool:
         """Returns whether a request may go on. If not, its connection is held.
 
         Raises:
@@ -97,24 +99,28 @@ class Guard:
             or not (command.name in _OF_REPLICATED_STATE or _executes_user_commands(command, state))
         ):
             return True
-        command.syntax.check_length(words)
+        command.syntax.check_length(arguments)
         if "no_auth" in command.flags:
-            return command.name not in _ABOUT_USERS or self._admits_login(connection, words, now)
+            return command.name not in _ABOUT_USERS or self._admits_login(
+                connection, arguments, now
+            )
         try:
-            return self._admits(connection, command, words, now)
+            return self._admits(connection, command, arguments, now)
         except CommandError as error:
             raise state.transactions.refuse(command.name, error) from None
 
-    def _admits(self, connection: Connection, command: Command, words: Arguments, now: int) -> bool:
-        state, name = connection.state, command.permission(words)[0]
-        clearance = connection.clearance
+    def _admits(
+        self, connection: Connection, command: Command, arguments: Arguments, now: int
+    ) -> bool:
+        state, name = connection.state, command.permission(arguments)[0]
+        auth = connection.auth
         has_users = self._parser.level >= USERS_LEVEL
         is_present = has_users and connection.has_present_users
         if is_present:
             self._logins.review(state, is_confirmed=True)
             if state.is_revoked and connection.final_reply is None:
                 connection.final_reply = b""
-        denial = self._denial(connection, command, words)
+        denial = self._denial(connection, command, arguments)
         # A request carries no password, so only this node can check a login that is not final.
         is_final = state.login is None or state.login.is_final or not has_users
         if has_users and not is_present:
@@ -122,13 +128,13 @@ class Guard:
                 "write" in command.flags
                 or command.is_write
                 or name in CHANGES
-                or (name == "config|set" and sets_cluster_setting(words, self._parser.level))
+                or (name == "config|set" and sets_cluster_setting(arguments, self._parser.level))
             )
             is_of_cluster = is_write or needs_cluster(command)
             is_doubtful = (
                 denial is not None
                 or not is_final
-                or (name == "quorate.batch" and self._denies_part(connection, words))
+                or (name == "quorate.batch" and self._denies_part(connection, arguments))
             )
             needs_users = (
                 name in CHANGES
@@ -136,41 +142,43 @@ class Guard:
                 or _executes_user_commands(command, state)
                 or (is_of_cluster and is_doubtful)
             )
-            if needs_users and not self._logins.is_stranger(state):
+            if needs_users and not self._logins.is_unauthenticated(state):
                 if self._waits(connection, self._limits.command_timeout_us, now):
                     return False
                 raise self._timed_out(is_write=is_write)
             # `CONFIG` shows and compares the settings of the cluster, which are replicated too.
             if (
-                denial is not None or clearance.has_changed_users or command.name == "config"
+                denial is not None or auth.has_changed_users or command.name == "config"
             ) and self._waits_briefly(connection, now):
                 return False
         if denial is not None:
             raise self._noted(denial, connection, now)
         state.is_trusted = is_final and self._user(connection).id in self._known.users.unrestricted
-        clearance.has_changed_users = name in CHANGES
-        if clearance.has_changed_users:  # the client has to see its own change
-            clearance.asked_for = clearance.present_for = 0
+        auth.has_changed_users = name in CHANGES
+        if auth.has_changed_users:  # the client has to see its own change
+            auth.asked_for = auth.present_for = 0
             state.is_trusted = False
         return True
 
-    def _admits_login(self, connection: Connection, words: Arguments, now: int) -> bool:
+    def _admits_login(self, connection: Connection, arguments: Arguments, now: int) -> bool:
         if connection.state.transactions.queue is not None:
             return True  # it is only queued
-        guess, clearance = credentials_of(words), connection.clearance
-        needs_users = is_stranger = self._logins.is_stranger(connection.state)
+        guess, auth = credentials_of(arguments), connection.auth
+        needs_users = is_unauthenticated = self._logins.is_unauthenticated(connection.state)
         if guess is not None:
-            since = now if clearance.login_since is None else clearance.login_since
+            since = now if auth.login_since is None else auth.login_since
             earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
-            clearance.login_since = since
+            auth.login_since = since
             may_wait = now < earliest <= since + MAX_LOGIN_WAIT_US
-            if may_wait and self._holds.delay(connection, earliest, is_stranger=is_stranger):
+            if may_wait and self._holds.delay(
+                connection, earliest, is_unauthenticated=is_unauthenticated
+            ):
                 return False
             needs_users = earliest <= now
-            clearance.due_login = connection.request_number if needs_users else 0
+            auth.due_login = connection.request_number if needs_users else 0
         if needs_users and self._waits_briefly(connection, now):
             return False
-        clearance.login_since = None
+        auth.login_since = None
         return True
 
     # ------------------------------------------------------------------ waiting for the users
@@ -186,12 +194,12 @@ class Guard:
             or self._parser.level < USERS_LEVEL
         ):
             return False
-        clearance = connection.clearance
-        if connection.request_number > clearance.asked_for:
-            clearance.asked_for, clearance.asked_at = connection.received, now
-        if now >= clearance.asked_at + longest_us:
+        auth = connection.auth
+        if connection.request_number > auth.asked_for:
+            auth.asked_for, auth.asked_at = connection.received, now
+        if now >= auth.asked_at + longest_us:
             return False
-        self._holds.hold_for_users(connection, clearance.asked_at + longest_us)
+        self._holds.hold_for_users(connection, auth.asked_at + longest_us)
         return True
 
     def _timed_out(self, *, is_write: bool) -> CommandError:
@@ -201,9 +209,11 @@ class Guard:
 
     # ------------------------------------------------------------------ permissions
 
-    def check(self, connection: Connection, command: Command, words: Arguments, now: int) -> None:
+    def check(
+        self, connection: Connection, command: Command, arguments: Arguments, now: int
+    ) -> None:
         """Raises `CommandError` if the known users forbid a call."""
-        denial = self._denial(connection, command, words)
+        denial = self._denial(connection, command, arguments)
         if denial is not None:
             raise self._noted(denial, connection, now)
 
@@ -218,12 +228,12 @@ class Guard:
         return self._known.users.find(ANONYMOUS if login is None else login.user)
 
     def _denial(
-        self, connection: Connection, command: Command, words: Arguments
+        self, connection: Connection, command: Command, arguments: Arguments
     ) -> CommandError | None:
         try:
             user = self._user(connection)
             if user.id not in self._known.users.unrestricted:
-                check_call(user, command, words, self._parser)
+                check_call(user, command, arguments, self._parser)
         except (NoLoginError, DeniedError) as denial:
             return denial
         return None
@@ -249,14 +259,16 @@ class Guard:
 
     def count_refusal(self, connection: Connection, now: int) -> None:
         """Holds or ends a connection if it and others have caused too many errors."""
-        connection.clearance.refusals += 1
-        if connection.clearance.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
+        connection.auth.refusals += 1
+        if connection.auth.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
             return
         cost_us = _SECOND_US // REFUSALS_PER_S
-        is_stranger = self._logins.is_stranger(connection.state)
-        paid_at = max(self._paid_at[is_stranger], now - _SECOND_US) + cost_us
-        if paid_at <= now or self._holds.delay(connection, paid_at, is_stranger=is_stranger):
-            self._paid_at[is_stranger] = paid_at
+        is_unauthenticated = self._logins.is_unauthenticated(connection.state)
+        paid_at = max(self._paid_at[is_unauthenticated], now - _SECOND_US) + cost_us
+        if paid_at <= now or self._holds.delay(
+            connection, paid_at, is_unauthenticated=is_unauthenticated
+        ):
+            self._paid_at[is_unauthenticated] = paid_at
         else:
             connection.unread.clear()
             connection.closing = True
@@ -272,4 +284,4 @@ def _executes_user_commands(command: Command, state: ConnectionState) -> bool:
     queue = state.transactions.queue
     if queue is None or command.name != "exec":
         return False
-    return any(words[0] in (b"ACL", b"AUTH") for _, _, words in queue.local_calls)
+    return any(arguments[0] in (b"ACL", b"AUTH") for _, _, arguments in queue.local_calls)

@@ -10,7 +10,7 @@ from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
 from quorate.kv.query import Figures
 from quorate.kv.work import WORK_LEVEL
 from quorate.node.cluster.levels import has_writes
-from quorate.node.connections.connection import Slot
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.gateway import Gateway
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
@@ -63,7 +63,7 @@ class DefaultLimit:
         self._has_decided = not memory_bytes and self._chosen is None
         self._computed = 0  # the limit that this node has derived from the voters, if it has
         self._wanted: int | None = None
-        self._slot: Slot | None = None
+        self._slot: ReplySlot | None = None
         self._next_at = 0
         self.is_settled = self._has_decided
 

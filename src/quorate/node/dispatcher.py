@@ -1,4 +1,4 @@
-"""Decides where each parsed request of a client goes, once the `Guard` has admitted it.
+"""Decides where each parsed request of a client goes, once the `Authorizer` has admitted it.
 
 It joins an open transaction, is answered by this node alone, or goes to `PendingRequests`.
 """
@@ -10,16 +10,16 @@ from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
-from quorate.node.authorizer import Guard, needs_cluster
+from quorate.node.authorizer import Authorizer, needs_cluster
 from quorate.node.commands.acl import change_users
 from quorate.node.commands.backup import Backups
 from quorate.node.commands.connection import LocalCommands
 from quorate.node.commands.debug import debug_subcommand, describe_state, parse_sleep_us
 from quorate.node.commands.in_transaction import LocalCalls
-from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.long_requests import LongRequest
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.request_sizes import MANY_WORDS, pending_bytes
+from quorate.node.connections.request_sizes import MANY_ARGUMENTS, pending_bytes
 from quorate.node.connections.requests import Request, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import QUEUED, WATCHED_BYTES, Queue
@@ -36,7 +36,7 @@ from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
 
-_TOO_LARGE_FOR_STRANGERS = encode_error("NOAUTH", "Authentication required.")
+_TOO_LARGE_WITHOUT_LOGIN = encode_error("NOAUTH", "Authentication required.")
 
 
 class Dispatcher:
@@ -55,7 +55,7 @@ class Dispatcher:
         limits: NodeLimits,
         *,
         parser: Parser,
-        guard: Guard,
+        authorizer: Authorizer,
         holds: Holds,
         pending: PendingRequests,
         backups: Backups,
@@ -72,7 +72,7 @@ class Dispatcher:
         self._monitors = commands.meter.monitors
         self._limits = limits
         self._parser = parser
-        self._guard = guard
+        self._authorizer = authorizer
         self._holds = holds
         self._pending = pending
         self._backups = backups
@@ -114,23 +114,25 @@ class Dispatcher:
         """Handles parsed requests, as many as the connection's limits allow."""
         self._pending.begin_chunk()
         while connection.unread and not connection.is_full:
-            words = connection.unread.popleft()
+            arguments = connection.unread.popleft()
             try:
-                if len(words) <= MANY_WORDS:
-                    self._read_request(connection, words, now)
-                elif not self._read_long_request(connection, words, now):
-                    connection.unread.appendleft(words)
+                if len(arguments) <= MANY_ARGUMENTS:
+                    self._read_request(connection, arguments, now)
+                elif not self._read_long_request(connection, arguments, now):
+                    connection.unread.appendleft(arguments)
                     break
             except CommandError as error:
-                name = words[0] if words[0] in COMMANDS else b""
+                name = arguments[0] if arguments[0] in COMMANDS else b""
                 connection.answer(encode_error(error.code, error.text), name)
-                self._guard.count_refusal(connection, now)
+                self._authorizer.count_refusal(connection, now)
             else:
                 if connection.hold:
-                    connection.unread.appendleft(words)
+                    connection.unread.appendleft(arguments)
                     break
-                if not connection.state.is_trusted and self._logins.is_stranger(connection.state):
-                    self._guard.count_refusal(connection, now)  # such as `RESET` without end
+                if not connection.state.is_trusted and self._logins.is_unauthenticated(
+                    connection.state
+                ):
+                    self._authorizer.count_refusal(connection, now)  # such as `RESET` without end
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
@@ -140,19 +142,19 @@ class Dispatcher:
             connection.is_incomplete = kept_bytes > 0
             self._memory.set_incomplete(connection.id, kept_bytes, now)
             is_large = kept_bytes > MAX_LOGIN_BYTES and not connection.unread
-            if is_large and self._logins.is_stranger(connection.state):
-                connection.final_reply = _TOO_LARGE_FOR_STRANGERS
+            if is_large and self._logins.is_unauthenticated(connection.state):
+                connection.final_reply = _TOO_LARGE_WITHOUT_LOGIN
         final_reply = connection.final_reply
         if final_reply is not None and not connection.unread and not connection.closing:
             connection.answer(final_reply)
             connection.closing = True
 
-    def _read_long_request(self, connection: Connection, words: list[bytes], now: int) -> bool:
+    def _read_long_request(self, connection: Connection, arguments: list[bytes], now: int) -> bool:
         """Does the next part of `_read_request`; returns whether that was the last."""
         request = self._long_requests.get(connection.id)
         if request is None:
-            job = partial(self._read_request, connection, words, now)
-            request = LongRequest(job, len(words), self._replica.jobs.timer)
+            job = partial(self._read_request, connection, arguments, now)
+            request = LongRequest(job, len(arguments), self._replica.jobs.timer)
             self._long_requests[connection.id] = request
         begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:
@@ -194,7 +196,7 @@ class Dispatcher:
                 slot.measure(command, arguments, size)
                 return
         elif request is None and command.name == "quorate.batch":
-            check = partial(self._guard.check, connection, now=now)
+            check = partial(self._authorizer.check, connection, now=now)
             request = parse_batch(arguments, state, self._parser, check, self._pending.slow_writes)
         if request is not None:
             self._add(connection, command, arguments, request, size=size, now=now)
@@ -203,25 +205,25 @@ class Dispatcher:
             connection.measure_answer(command, arguments, size, now)
 
     def _intercepts(
-        self, connection: Connection, command: Command, words: list[bytes], now: int
+        self, connection: Connection, command: Command, arguments: list[bytes], now: int
     ) -> bool:
         """Handles or holds a request that does not go to the parser; returns whether it has."""
         shedding = self.shedding
         if (
             shedding.obstacle
             and shedding.note_command(connection, command, now, is_on_data=needs_cluster(command))
-            and not self._logins.is_stranger(connection.state)
+            and not self._logins.is_unauthenticated(connection.state)
         ):
             connection.unread.clear()
             connection.final_reply = LOADING
-        elif not self._guard.admits(connection, command, words, now):
+        elif not self._authorizer.admits(connection, command, arguments, now):
             pass
-        elif command.name == "acl" and connection.clearance.has_changed_users:
-            self._change_users(connection, command, words, now)
+        elif command.name == "acl" and connection.auth.has_changed_users:
+            self._change_users(connection, command, arguments, now)
         elif command.name == "debug" and self._replica.jobs.is_busy:  # `STATE` needs the state
-            self._holds.delay(connection, now + 1, is_stranger=False)
+            self._holds.delay(connection, now + 1, is_unauthenticated=False)
         elif command.name == "quorate.backup":
-            self._back_up(connection, command, words, now)
+            self._back_up(connection, command, arguments, now)
         else:
             return False
         return True
@@ -254,7 +256,7 @@ class Dispatcher:
             self._audit += audit_lines(connection, command, arguments)
             if command.name == "config":  # the client has to see its own change
                 connection.awaited = connection.last_slot
-                connection.clearance.asked_for = connection.clearance.present_for = 0
+                connection.auth.asked_for = connection.auth.present_for = 0
 
     def _execute_local(
         self, command: Command, arguments: list[bytes], connection: Connection, now: int
@@ -282,16 +284,16 @@ class Dispatcher:
             connection.closing = True
         return answer.reply
 
-    def _debug(self, words: list[bytes], state: ConnectionState) -> bytes:
+    def _debug(self, arguments: list[bytes], state: ConnectionState) -> bytes:
         longest_us = self._limits.debug_sleep_us
-        if debug_subcommand(words, is_enabled=longest_us > 0) == b"STATE":
+        if debug_subcommand(arguments, is_enabled=longest_us > 0) == b"STATE":
             return encode_reply(describe_state(self._replica.state), state.protocol)
-        self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(words[2], longest_us))
+        self._sleep_us = min(longest_us, self._sleep_us + parse_sleep_us(arguments[2], longest_us))
         return OK
 
     def _add_with_local_part(
         self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
-    ) -> Slot:
+    ) -> ReplySlot:
         """Begins a transaction that `finish_transactions` has to complete; returns its slot."""
         for query in (write.returned, *queue.lengths_in_other_databases()):
             if query is not None:
@@ -311,36 +313,36 @@ class Dispatcher:
             execute = partial(self._execute_queued, connection, now)
             calls.finish(execute, self._limits.connection_output_bytes)
 
-    def _execute_queued(self, connection: Connection, now: int, words: list[bytes]) -> bytes:
-        command = find_command(words, self._parser.level)
-        self._guard.check(connection, command, words, now)
-        return self._execute_local(command, words, connection, now)
+    def _execute_queued(self, connection: Connection, now: int, arguments: list[bytes]) -> bytes:
+        command = find_command(arguments, self._parser.level)
+        self._authorizer.check(connection, command, arguments, now)
+        return self._execute_local(command, arguments, connection, now)
 
-    def _watch(self, words: list[bytes], state: ConnectionState, size: int) -> Request | None:
+    def _watch(self, arguments: list[bytes], state: ConnectionState, size: int) -> Request | None:
         """Returns the read of a `WATCH`; None if it is refused. `size` includes earlier ones."""
         level, transactions = self._parser.level, state.transactions
         if level == 1 or transactions.queue is not None:
             return None
         try:
-            self._parser.check_watched(size + WATCHED_BYTES * (len(words) - 1))
+            self._parser.check_watched(size + WATCHED_BYTES * (len(arguments) - 1))
         except CommandError as error:
             raise transactions.refuse("watch", error) from None
-        return transactions.watch(state.chosen_database(databases_at(level)), words, state.user)
+        return transactions.watch(state.chosen_database(databases_at(level)), arguments, state.user)
 
-    def _queue(self, connection: Connection, words: list[bytes], now: int) -> None:
+    def _queue(self, connection: Connection, arguments: list[bytes], now: int) -> None:
         """Adds a command to the open transaction."""
         state = connection.state
-        transactions, size = state.transactions, pending_bytes(words)
+        transactions, size = state.transactions, pending_bytes(arguments)
         try:
-            self._parser.check_transacted(words, state, transactions.size + size)
+            self._parser.check_transacted(arguments, state, transactions.size + size)
         except CommandError:
             transactions.abort()
             raise
-        command = find_command(words, self._parser.level)
-        if self._guard.admits(connection, command, words, now):
+        command = find_command(arguments, self._parser.level)
+        if self._authorizer.admits(connection, command, arguments, now):
             if self._monitors.count:
-                self._monitors.show(connection, command, words, self._meter.date_us(now))
-            transactions.add(state.database, words, size)
+                self._monitors.show(connection, command, arguments, self._meter.date_us(now))
+            transactions.add(state.database, arguments, size)
             connection.answer(QUEUED)
 
     def _length(self, query: Query) -> int:
@@ -356,29 +358,29 @@ class Dispatcher:
         return length if isinstance(length, int) else 0  # a value of another type
 
     def _back_up(
-        self, connection: Connection, command: Command, words: list[bytes], now: int
+        self, connection: Connection, command: Command, arguments: list[bytes], now: int
     ) -> None:
         """Handles `QUORATE.BACKUP`. Requests behind a `BEGIN` wait for its reply."""
-        command.syntax.check_length(words)
-        size = pending_bytes(words)
-        check = partial(self._guard.check, connection, command, words, now)
-        read = self._backups.begin(connection, words, check)
+        command.syntax.check_length(arguments)
+        size = pending_bytes(arguments)
+        check = partial(self._authorizer.check, connection, command, arguments, now)
+        read = self._backups.begin(connection, arguments, check)
         if read is not None:
             slot = self._pending.add(connection, read, size=size, now=now)
-            slot.measure(command, words, size)
+            slot.measure(command, arguments, size)
             connection.awaited = slot
-        elif not self._backups.hold_for_piece(connection, words, now):
-            reply = self._backups.answer(connection, words, now)
+        elif not self._backups.hold_for_piece(connection, arguments, now):
+            reply = self._backups.answer(connection, arguments, now)
             connection.answer(encode_reply(reply, connection.state.protocol))
-            connection.measure_answer(command, words, size, now)
+            connection.measure_answer(command, arguments, size, now)
 
     def _change_users(
-        self, connection: Connection, command: Command, words: list[bytes], now: int
+        self, connection: Connection, command: Command, arguments: list[bytes], now: int
     ) -> None:
         """Begins `ACL SETUSER` or `DELUSER`. Later requests are checked when it has its reply."""
-        write = change_users(words, connection.state, self._logins.known)
-        self._audit += audit_lines(connection, command, words)
-        size = pending_bytes(words)
+        write = change_users(arguments, connection.state, self._logins.known)
+        self._audit += audit_lines(connection, command, arguments)
+        size = pending_bytes(arguments)
         slot = self._pending.add(connection, write, size=size, now=now)
-        slot.measure(command, words, size)
+        slot.measure(command, arguments, size)
         connection.awaited = slot

@@ -11,11 +11,11 @@ from quorate.kv.query import Query
 from quorate.kv.work import WORK_LEVEL
 from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch
-from quorate.node.authorizer import Guard
+from quorate.node.authorizer import Authorizer
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.commands.backup import Backups
 from quorate.node.commands.connection import LocalCommands
-from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Request
 from quorate.node.connections.waits import Holds
@@ -83,7 +83,9 @@ class Gateway:
         self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
         self._known = commands.logins.known
         self._holds = Holds(replica, self._active)
-        self._guard = Guard(commands.logins, self._holds, self._parser, replica.raft, limits)
+        self._authorizer = Authorizer(
+            commands.logins, self._holds, self._parser, replica.raft, limits
+        )
         self._backups = Backups(replica, self._holds)
         self._login_watch = LoginWatch(commands.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits, self._memory)
@@ -92,7 +94,7 @@ class Gateway:
             commands,
             limits,
             parser=self._parser,
-            guard=self._guard,
+            authorizer=self._authorizer,
             holds=self._holds,
             pending=self._pending,
             backups=self._backups,
@@ -128,7 +130,7 @@ class Gateway:
             now,
         )
         if len(self._connections) >= self._limits.max_connections:
-            stranger = self._login_watch.take_oldest_stranger()
+            stranger = self._login_watch.take_oldest_unauthenticated()
             if stranger is None:
                 self._statistics.refused_connections += 1
                 self.meter.refusals.add_connection(now)
@@ -151,7 +153,7 @@ class Gateway:
     def level(self, level: int) -> None:
         if level != self._parser.level:
             self._parser.set_level(level)
-            self._pending.is_patient = level > 1
+            self._pending.extends_deadlines = level > 1
             for connection in self._connections.values():
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
@@ -243,7 +245,7 @@ class Gateway:
             or self._backups.is_sent_to(connection)
             or (is_reporting and not connection.is_idle)
         ]
-        self._guard.refusal = refusal
+        self._authorizer.refusal = refusal
         if not is_reporting:
             self._pending.expire(now, refusal=refusal, finishes_begun=False, is_hopeless=False)
 
@@ -256,10 +258,10 @@ class Gateway:
             return False
         return not any(connection.unread for connection in self._connections.values())
 
-    def is_stranger(self, connection_id: int) -> bool:
+    def is_unauthenticated(self, connection_id: int) -> bool:
         """Whether a client has yet to log in."""
         connection = self._connections.get(connection_id)
-        return connection is not None and self._commands.logins.is_stranger(connection.state)
+        return connection is not None and self._commands.logins.is_unauthenticated(connection.state)
 
     def is_congested(self, connection_id: int) -> bool:
         """Whether no more should be read from this client for now."""
@@ -295,8 +297,8 @@ class Gateway:
         self._statistics.commands += len(requests)
         connection.unread.extend(requests)
         self._dispatcher.read_requests(connection, now)
-        if not requests and not connection.hold and self.is_stranger(connection_id):
-            self._guard.count_refusal(connection, now)  # such as empty lines without end
+        if not requests and not connection.hold and self.is_unauthenticated(connection_id):
+            self._authorizer.count_refusal(connection, now)  # such as empty lines without end
         if connection.unread or connection.has_output or connection.closing:
             self._active[connection_id] = connection
         return self._is_congested(connection)
@@ -312,7 +314,7 @@ class Gateway:
         self._pending.begin_chunk()
         self._pending.add(connection, request, size=size, now=now)
 
-    def write_first(self, command: bytes, now: int) -> Slot:
+    def write_first(self, command: bytes, now: int) -> ReplySlot:
         """Takes in a write of the node itself, ahead of the writes that wait to be submitted."""
         return self._pending.add_first(command, now)
 
@@ -359,9 +361,9 @@ class Gateway:
         else:
             self._pending.take_report(report, now)
 
-    def question_answered(self, ticket: int, reply: Reply) -> None:
+    def relay_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
-        self._pending.question_answered(ticket, reply)
+        self._pending.relay_answered(ticket, reply)
 
     def backup_job_done(self, result: BackupResult) -> None:
         """Takes in the result of one of `GatewayReady.backup_jobs`."""
@@ -390,7 +392,7 @@ class Gateway:
         Returns:
             Whether the replica got new reads.
         """
-        self._guard.refusal = refusal
+        self._authorizer.refusal = refusal
         self._follow_users(ready, now, can_submit=can_submit)
         if lines := self._script_log.take_lines(self._replica.state.machine, now):
             ready.audit = (*ready.audit, *lines)
@@ -400,7 +402,7 @@ class Gateway:
         dispatcher = self._dispatcher
         dispatcher.finish_transactions(now)
         if self._monitors.count:
-            dispatcher.killed += self._monitors.deliver(self._guard.may_monitor, self._active)
+            dispatcher.killed += self._monitors.deliver(self._authorizer.may_monitor, self._active)
         if self._is_quiet(now, can_submit=can_submit):
             return False
         self._evict_stalled(ready, now)
@@ -420,7 +422,7 @@ class Gateway:
         for slot in self._pending.take_settled():
             self._send_reply(slot, ready)
         self._serve_active(ready, now)
-        self._pass_on_questions(ready)
+        self._relay_commands(ready)
         dispatcher.hand_over(ready)
         has_reads, self._holds.has_new_reads = self._holds.has_new_reads, False
         return (not is_reporting and self._pending.submit(now, can_submit=can_submit)) or has_reads
@@ -496,7 +498,7 @@ class Gateway:
                 ready.evicted.append(connection_id)
                 self._statistics.evicted_clients += 1
 
-    def _send_reply(self, slot: Slot, ready: GatewayReady) -> None:
+    def _send_reply(self, slot: ReplySlot, ready: GatewayReady) -> None:
         connection = slot.connection
         if connection.is_gone:
             return
@@ -551,12 +553,12 @@ class Gateway:
         elif connection.can_progress:
             self._active[connection.id] = connection  # the rest in another turn
 
-    def _pass_on_questions(self, ready: GatewayReady) -> None:
-        for ticket, question in self._pending.take_questions():
+    def _relay_commands(self, ready: GatewayReady) -> None:
+        for ticket, question in self._pending.take_relays():
             address = self._commands.client_address(question.member)
             if address is None:
                 no_member = ErrorReply("ERR", f"there is no member {question.member}")
-                self.question_answered(ticket, no_member)
+                self.relay_answered(ticket, no_member)
             else:
                 ready.questions.append((ticket, address, question))
 

@@ -4,8 +4,8 @@ import msgspec
 
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupJob
-from quorate.node.connections.connection import Slot
-from quorate.node.connections.requests import Question
+from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.requests import RelayedCommand
 from quorate.protocol.comparison_status import Quarantine
 from quorate.replica.ready import ReplicaReady
 
@@ -21,7 +21,7 @@ class GatewayReady(msgspec.Struct):
         evicted: connections to close at once. The node has forgotten them.
         killed: the same for those that another client has ended.
         questions: commands to pass on to other members: (ticket, client address, question). Each
-            needs `question_answered`.
+            needs `relay_answered`.
         backup_jobs: work on the files of a backup. Each needs `backup_job_done`.
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
         audit: lines for the node's log.
@@ -34,12 +34,12 @@ class GatewayReady(msgspec.Struct):
     broken: list[int] = msgspec.field(default_factory=list)
     evicted: list[int] = msgspec.field(default_factory=list)
     killed: list[int] = msgspec.field(default_factory=list)
-    questions: list[tuple[int, str, Question]] = msgspec.field(default_factory=list)
+    questions: list[tuple[int, str, RelayedCommand]] = msgspec.field(default_factory=list)
     backup_jobs: tuple[BackupJob, ...] = ()
     sleep_us: int = 0
     audit: tuple[str, ...] = ()
     users: Users | None = None
-    answered: list[Slot] | None = None
+    answered: list[ReplySlot] | None = None
 
 
 class NodeReady(msgspec.Struct, frozen=True):

@@ -64,7 +64,7 @@ class Raft(ServerState):
             return None
         entry = self._role.append(kind, now, data=data)
         if len(data) > self._large_entry_bytes:
-            self._be_patient(entry)
+            self._extend_deadlines(entry)
         return entry
 
     def change_configuration(self, configuration: Configuration, now: int) -> Entry | ChangeRefusal:
@@ -604,7 +604,7 @@ class Raft(ServerState):
             self._acceptance.refuse(sender, request, conflict_index=0, conflict_term=0)
             return
         if request.entries and len(request.entries[-1].data) > self._large_entry_bytes:
-            self._be_patient(request.entries[-1])
+            self._extend_deadlines(request.entries[-1])
         self._follow(sender, request.id)
         if request.time_ms and self._newest_request[1] == request.id:
             self._clock.heard(request.time_ms, self._now, term=request.term)
@@ -788,7 +788,7 @@ class Raft(ServerState):
 
     # ------------------------------------------------------------------ time
 
-    def _be_patient(self, entry: Entry) -> None:
+    def _extend_deadlines(self, entry: Entry) -> None:
         """Lets servers be silent for longer, because each will be busy with a large entry.
 
         If the leader's process ends meanwhile, its links break, and an election begins at once.
@@ -800,8 +800,8 @@ class Raft(ServerState):
     def _limit_patience(self) -> None:
         """Ends the patience when all servers have had the time to apply the entry."""
         if self._delivery.index < self._large_index:
-            self._patient_until = self._now + 4 * self._patience_us
-        elif self._now >= self._patient_until:
+            self._extended_until = self._now + 4 * self._patience_us
+        elif self._now >= self._extended_until:
             self._patience_us = 0
 
     def _observe(self, now: int) -> None:

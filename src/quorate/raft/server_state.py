@@ -79,7 +79,7 @@ class ServerState:
         self._large_entry_bytes = settings.large_entry_bytes
         self._large_index = 0  # of the last large entry
         self._patience_us = 0  # how much longer servers may be silent because of it
-        self._patient_until = 0
+        self._extended_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
         self._is_abstaining = False

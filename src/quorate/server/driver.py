@@ -16,7 +16,7 @@ from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupResult
-from quorate.node.connections.requests import Question
+from quorate.node.connections.requests import RelayedCommand
 from quorate.node.node import Node
 from quorate.protocol.comparison_status import Quarantine
 from quorate.protocol.replies import ErrorReply
@@ -402,7 +402,7 @@ class Driver:
             if not future.done():
                 future.set_result(None)
 
-    async def _pass_on(self, ticket: int, server: str, question: Question) -> None:
+    async def _pass_on(self, ticket: int, server: str, question: RelayedCommand) -> None:
         """Lets another member answer a client's command."""
         reply: ReceivedReply
         username, password = question.login or (None, None)
@@ -411,7 +411,7 @@ class Driver:
             reply = await ask(server, *question.command, timeout_s=PASS_ON_TIMEOUT_S, access=access)
         except NoAnswerError as error:
             reply = ErrorReply("TRYAGAIN", str(error))
-        self._node.gateway.question_answered(ticket, reply)
+        self._node.gateway.relay_answered(ticket, reply)
         self._schedule_turn()
 
     def _backup_job_done(self, result: BackupResult) -> None:

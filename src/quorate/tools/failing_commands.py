@@ -18,7 +18,7 @@ from typing import NamedTuple, TypeVar
 
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
 from quorate.archive.skipping import skipping
 from quorate.replica.failures import ApplyError, Place
@@ -39,7 +39,7 @@ class FailedCommand(NamedTuple):
 
 def try_replay(
     data: NodeData,
-    moment: Moment,
+    moment: PointInTime,
     skipped: Collection[Place],
     describe: Callable[[Replay], ResultT],
     *,
@@ -98,7 +98,7 @@ def _why_it_ended(status: int, place: Place, timeout_s: float) -> FailedCommand 
 
 def _replay(
     data: NodeData,
-    moment: Moment,
+    moment: PointInTime,
     skipped: Collection[Place],
     describe: Callable[[Replay], object],
     timeout_s: float,

@@ -50,15 +50,15 @@ def commands_for(record: KeyRecord, *, may_exist: bool) -> list[Words]:
     if isinstance(record, StringRecord):
         value, step = record.value, STRING_PIECE_BYTES
         if len(value) <= step:
-            words = [b"SET", key, value]
-            return [words if deadline is None else [*words, b"PXAT", deadline]]
+            arguments = [b"SET", key, value]
+            return [arguments if deadline is None else [*arguments, b"PXAT", deadline]]
         commands = [
             [b"APPEND" if start else b"SET", key, value[start : start + step]]
             for start in range(0, len(value), step)
         ]
     else:
         commands = [[b"DEL", key]] if may_exist and record.is_first else []
-        commands += [words for words in _additions(record) if len(words) > 2]
+        commands += [arguments for arguments in _additions(record) if len(arguments) > 2]
     if deadline is not None:
         commands.append([b"PEXPIREAT", key, deadline])
     return commands

@@ -46,40 +46,40 @@ class ChangeParser:
         """
         self._reader.feed(data)
         steps: list[Step] = []
-        while (words := self._next_command()) is not None:
-            words[0] = name = words[0].upper()
+        while (arguments := self._next_command()) is not None:
+            arguments[0] = name = arguments[0].upper()
             if name == b"SELECT":
-                self._database = int(words[1])
+                self._database = int(arguments[1])
             elif name == b"MULTI":
                 self._queued, self._words, self._bytes = [], 0, 0
             elif self._queued is None:
-                steps.append(Step([(self._database, words)]))
+                steps.append(Step([(self._database, arguments)]))
             elif name == b"EXEC":
                 steps.append(Step(self._queued))
                 self._queued = None
             else:
-                steps += self._queue(self._queued, words)
+                steps += self._queue(self._queued, arguments)
             if self._queued is None:
                 self.offset = self._parsed
         return steps
 
     def _next_command(self) -> Words | None:
         try:
-            words = self._reader.gets()
-            if words is False:
+            arguments = self._reader.gets()
+            if arguments is False:
                 return None
-            if isinstance(words, list) and words and isinstance(words[0], bytes):
+            if isinstance(arguments, list) and arguments and isinstance(arguments[0], bytes):
                 # Redis writes the one shortest encoding, so this is the length that it has sent.
-                self._parsed += len(hiredis.pack_command(tuple(words)))
-                return words
+                self._parsed += len(hiredis.pack_command(tuple(arguments)))
+                return arguments
         except (hiredis.ProtocolError, TypeError):
             pass
         raise SourceError(f"the source has sent something that is no command, at {self._parsed}")
 
-    def _queue(self, queued: list[tuple[int, Words]], words: Words) -> list[Step]:
+    def _queue(self, queued: list[tuple[int, Words]], arguments: Words) -> list[Step]:
         """Adds a command to a transaction; returns the earlier ones if it does not fit."""
         steps = []
-        count, size = 2 * len(words) + _WORDS_PER_COMMAND, size_of(words)
+        count, size = 2 * len(arguments) + _WORDS_PER_COMMAND, size_of(arguments)
         if (
             len(queued) == MAX_TRANSACTION_COMMANDS
             or self._words + count > MAX_WORDS
@@ -88,7 +88,7 @@ class ChangeParser:
             steps.append(Step(queued.copy()))
             queued.clear()
             self._words = self._bytes = 0
-        queued.append((self._database, words))
+        queued.append((self._database, arguments))
         self._words += count
         self._bytes += size
         return steps

@@ -43,8 +43,8 @@ _KEY_POSITIONS = dict.fromkeys(
 _CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
 
 
-def size_of(words: Words) -> int:
-    return sum(map(len, words))
+def size_of(arguments: Words) -> int:
+    return sum(map(len, arguments))
 
 
 def translate(words: Words) -> list[Words] | None:
@@ -91,20 +91,20 @@ def check_swap(one: int, other: int) -> str | None:
     )
 
 
-def keys_of(database: int, words: Words) -> tuple[list[Key], list[Key]] | None:
+def keys_of(database: int, arguments: Words) -> tuple[list[Key], list[Key]] | None:
     """Returns the keys that a command writes, and those that it only reads; None if unknown."""
-    name = words[0]
+    name = arguments[0]
     if name == b"MOVE":
-        return [(database, words[1]), (int(words[2]), words[1])], []
+        return [(database, arguments[1]), (int(arguments[2]), arguments[1])], []
     if name == b"COPY":
-        options = [word.upper() for word in words[3:]]
+        options = [word.upper() for word in arguments[3:]]
         named = [int(options[n + 1]) for n, word in enumerate(options) if word == b"DB"]
-        return [([database, *named][-1], words[2])], [(database, words[1])]
+        return [([database, *named][-1], arguments[2])], [(database, arguments[1])]
     if name in _KEY_POSITIONS:
-        return [(database, words[_KEY_POSITIONS[name]])], []
+        return [(database, arguments[_KEY_POSITIONS[name]])], []
     if name not in DATA_COMMANDS:
         return None
-    used = DATA_COMMANDS[name].used_keys(words)
+    used = DATA_COMMANDS[name].used_keys(arguments)
     written = [(database, key) for key, rights in used if rights & WRITE]
     read = [(database, key) for key, rights in used if not rights & WRITE]
     if written:

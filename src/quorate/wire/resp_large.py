@@ -31,11 +31,11 @@ class LargeRequest:
         limits: beyond which it is refused.
 
     Attributes:
-        words: the arguments that have arrived completely; none of a refused request.
+        arguments: the arguments that have arrived completely; none of a refused request.
     """
 
     def __init__(self, arguments: int, limits: LargeRequestLimits) -> None:
-        self.words: list[bytes] = []
+        self.arguments: list[bytes] = []
         self._refusal: str | None = None
         self._is_refused = False
         self._limits = limits
@@ -57,7 +57,7 @@ class LargeRequest:
         """How much memory the arguments take."""
         if self._is_refused:
             return 0
-        return self._announced_bytes - self.missing_bytes + ARGUMENT_BYTES * len(self.words)
+        return self._announced_bytes - self.missing_bytes + ARGUMENT_BYTES * len(self.arguments)
 
     @property
     def missing_bytes(self) -> int:
@@ -67,7 +67,7 @@ class LargeRequest:
     def stop_keeping(self) -> bool:
         """Drops the arguments, as of a refused request; returns False if it was refused before."""
         was_refused = self._is_refused
-        self._is_refused, self.words, self._argument = True, [], io.BytesIO()
+        self._is_refused, self.arguments, self._argument = True, [], io.BytesIO()
         return not was_refused
 
     def take_refusal(self) -> str | None:
@@ -117,8 +117,8 @@ class LargeRequest:
         """
         longest = self._limits.max_argument_bytes
         room = self._limits.max_request_bytes - self._announced_bytes - self._framing_bytes
-        words: list[bytes] = []
-        while len(words) < self._arguments_left:
+        arguments: list[bytes] = []
+        while len(arguments) < self._arguments_left:
             header = _small_header(data, position)
             if header is None:
                 break
@@ -126,13 +126,13 @@ class LargeRequest:
             end = start + int(header[1])
             if data[end : end + 2] != b"\r\n" or end - start > min(longest, room):
                 break
-            words.append(data[start:end])
+            arguments.append(data[start:end])
             room -= end - start
             position = end + 2
         if not self._is_refused:
-            self.words += words
-        self._arguments_left -= len(words)
-        self._announced_bytes += sum(map(len, words))
+            self.arguments += arguments
+        self._arguments_left -= len(arguments)
+        self._announced_bytes += sum(map(len, arguments))
         return position
 
     def _read_header(self, data: bytes, position: int) -> int | None:
@@ -159,7 +159,7 @@ class LargeRequest:
         self._arguments_left -= 1
         self._missing_bytes = -1
         if not self._is_refused:
-            self.words.append(self._argument.getvalue())  # takes the buffer over without a copy
+            self.arguments.append(self._argument.getvalue())  # takes the buffer over without a copy
             self._argument = io.BytesIO()
 
     def _refuse(self, reason: str) -> None:

@@ -176,8 +176,8 @@ class RequestParser:
         if not large.is_complete:
             self._incomplete += data[end:]
             return requests
-        if large.words:
-            requests.append(large.words)
+        if large.arguments:
+            requests.append(large.arguments)
         self._large, self._is_plain = None, True
         try:
             return requests + self.receive(data[end:])

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.verification import verify_archive
 from quorate.cli.backups.sources import open_source, replay_source
 
@@ -32,9 +32,9 @@ def test_each_moment_of_the_archive_has_what_its_node_had(stored):
     levels = set()
     with open_source(str(stored / "archive")) as reader:
         for index, digest in digests_of(stored)["archive"].items():
-            replay = replay_source(reader, Moment(index=int(index)))
+            replay = replay_source(reader, PointInTime(index=int(index)))
             assert replay.machine.digest().hex() == digest
-            assert replay_source(reader, Moment(date_ms=replay.date_ms)).index >= int(index)
+            assert replay_source(reader, PointInTime(date_ms=replay.date_ms)).index >= int(index)
             levels.add(replay.state.level)
         findings = verify_archive(reader)
     assert len(levels) == 2

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.archive.points_in_time import Moment
-from quorate.cli.common.point_in_time import describe_date, parse_moment
+from quorate.archive.points_in_time import PointInTime
+from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
 from quorate.server.process.log_lines import json_line, text_line
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
@@ -63,7 +63,7 @@ def in_berlin():
     ],
 )
 def test_understood(text, later_ms):
-    assert parse_moment(text) == Moment(date_ms=AT_S * 1000 + later_ms)
+    assert parse_point_in_time(text) == PointInTime(date_ms=AT_S * 1000 + later_ms)
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_understood(text, later_ms):
     ["304", "index 304 (2026-12-25T22:05:59.000Z)", "/b/my-cluster-20261225T220559Z-index-304.tar"],
 )
 def test_index(text):
-    assert parse_moment(text) == Moment(index=304)
+    assert parse_point_in_time(text) == PointInTime(index=304)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_index(text):
 )
 def test_refused(text, advice):
     with pytest.raises(ValueError, match=advice):
-        parse_moment(text)
+        parse_point_in_time(text)
 
 
 @pytest.mark.parametrize("option", ["-R", "-u", "-Ins", "--rfc-3339=seconds", "+%c %z", "--"])
@@ -114,13 +114,13 @@ def test_output_of_date(option, seconds):
     command = ["date", f"--date=@{seconds}", option]
     environment = {"TZ": BERLIN, "PATH": "/usr/bin:/bin"}
     text = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-    assert parse_moment(text.stdout) == Moment(date_ms=seconds * 1000)
+    assert parse_point_in_time(text.stdout) == PointInTime(date_ms=seconds * 1000)
 
 
 @given(st.integers(0, 4 * 10**12))
 def test_moment_as_it_is_shown_can_be_given_again(date_ms):
     for text in describe_date(date_ms).split(", which is "):
-        assert parse_moment(text) == Moment(date_ms=date_ms)
+        assert parse_point_in_time(text) == PointInTime(date_ms=date_ms)
 
 
 @given(st.integers(0, 4 * 10**9), st.sampled_from(["%FT%T", "%F %H:%M", "%Y%m%dT%H%M%S", "%FT%H"]))
@@ -128,4 +128,4 @@ def test_iso_forms_keep_their_meaning(seconds, form):
     for zone in ("Z", "+01:00", "-0330", "+05"):
         text = datetime.fromtimestamp(seconds, UTC).strftime(form) + zone
         expected_s = datetime.fromisoformat(text).timestamp()
-        assert parse_moment(text) == Moment(date_ms=int(expected_s) * 1000)
+        assert parse_point_in_time(text) == PointInTime(date_ms=int(expected_s) * 1000)

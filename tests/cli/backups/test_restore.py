@@ -14,8 +14,8 @@ from tests.support.cluster import Cluster, Connection
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
 
-from quorate.archive.points_in_time import Moment
-from quorate.cli.backups.sources import MomentType
+from quorate.archive.points_in_time import PointInTime
+from quorate.cli.backups.sources import PointInTimeType
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.net.local_ports import free_ports
 
@@ -45,25 +45,25 @@ def archive(tmp_path):
 @pytest.mark.parametrize(
     ("text", "moment"),
     [
-        ("4711", Moment(index=4711)),
-        ("2026-12-25T12:00:00.123Z", Moment(date_ms=NOON_MS + 123)),
-        ("2026-12-25t12:00:00z", Moment(date_ms=NOON_MS)),
-        (" 2026-12-25  12:00:00 UTC ", Moment(date_ms=NOON_MS)),
-        ("2026-12-25 13:00", Moment(date_ms=NOON_MS)),
-        ("2026-12-25 14:00:00 +0200", Moment(date_ms=NOON_MS)),
-        ("2026-12-25T07:00:00,999999999-05:00", Moment(date_ms=NOON_MS + 999)),
-        ("20261225T120000.001Z", Moment(date_ms=NOON_MS + 1)),
-        ("@1798200000.5", Moment(date_ms=NOON_MS + 500)),
+        ("4711", PointInTime(index=4711)),
+        ("2026-12-25T12:00:00.123Z", PointInTime(date_ms=NOON_MS + 123)),
+        ("2026-12-25t12:00:00z", PointInTime(date_ms=NOON_MS)),
+        (" 2026-12-25  12:00:00 UTC ", PointInTime(date_ms=NOON_MS)),
+        ("2026-12-25 13:00", PointInTime(date_ms=NOON_MS)),
+        ("2026-12-25 14:00:00 +0200", PointInTime(date_ms=NOON_MS)),
+        ("2026-12-25T07:00:00,999999999-05:00", PointInTime(date_ms=NOON_MS + 999)),
+        ("20261225T120000.001Z", PointInTime(date_ms=NOON_MS + 1)),
+        ("@1798200000.5", PointInTime(date_ms=NOON_MS + 500)),
     ],
 )
 def test_moments_as_people_and_programs_write_them(text, moment):
-    assert MomentType().convert(text, None, None) == moment
+    assert PointInTimeType().convert(text, None, None) == moment
 
 
 @pytest.mark.parametrize("text", ["", "0", "-1", "yesterday", "14:03", "2026-13-01", "9" * 17, "@"])
 def test_other_text_is_no_moment(text):
     with pytest.raises(click.BadParameter, match="write a time such as"):
-        MomentType().convert(text, None, None)
+        PointInTimeType().convert(text, None, None)
 
 
 @pytest.mark.processes

@@ -7,7 +7,7 @@ import redis
 from tests.node.cluster import SECOND, Cluster
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
-from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.failover import is_busy
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult
@@ -22,7 +22,7 @@ class Driver:
         self.cluster, self.link = cluster, None
         self.fault = lambda _: False
         self.known = known or KnownCluster(("client:1",))
-        self.conversation = Conversation(self.known, timeout_s * SECOND, random.Random(seed))
+        self.conversation = ClientState(self.known, timeout_s * SECOND, random.Random(seed))
 
     def call(self, *lines):
         commands = [line.encode().split() for line in lines]

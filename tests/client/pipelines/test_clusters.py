@@ -8,7 +8,7 @@ from tests.node.cluster import SECOND
 
 from quorate import OutcomeUnknownError, WrongClusterError
 from quorate.client.core.cluster_pin import ClusterPin
-from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import Connect
 from quorate.codec.origin import Origin
@@ -45,7 +45,7 @@ class TwoClusterDriver(Driver):
     def __init__(self, site, pin):
         super().__init__(site.own, known=site.known)
         self.site = site
-        self.conversation = Conversation(site.known, 30 * SECOND, site.rng, pin)
+        self.conversation = ClientState(site.known, 30 * SECOND, site.rng, pin)
 
     def carry_out(self, step):
         site = self.site

@@ -10,7 +10,7 @@ from tests.support.slice_timers import run_in_slices
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.protocol.replies import ErrorReply, Shaped
 
 MANY = 4_500
@@ -55,7 +55,7 @@ def run(call, words):
 
 def empty(level=7):
     """Returns a call in which `spend` never pauses, so that all pauses are those of loops."""
-    call = Call(Keyspace(16 * MIB), steps_per_pause=10**12)
+    call = Context(Keyspace(16 * MIB), steps_per_pause=10**12)
     call.level, call.max_reply_bytes = level, 64 * MIB
     return call
 

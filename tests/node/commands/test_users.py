@@ -10,9 +10,9 @@ from tests.node.cluster import SECOND, Cluster, encode
 from quorate.kv.acl.users import hash_password
 from quorate.node.auth.failed_logins import FREE_FAILURES
 from quorate.node.authorizer import FREE_REFUSALS, REFUSALS_PER_S
-from quorate.node.connections.waits import MAX_WAITING_STRANGERS
+from quorate.node.connections.waits import MAX_WAITING_UNAUTHENTICATED
 from quorate.node.limits import NodeLimits
-from quorate.server.ports.clients import STRANGER_SLICE_BYTES, Clients
+from quorate.server.ports.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels
 
 
@@ -452,7 +452,7 @@ def test_input_without_a_request_counts_as_a_refusal(secure, filler):
 def test_little_is_parsed_before_the_login(secure):
     """A node parsed 2,000 short lines for each new connection, which took 10 ms and 190 KiB."""
     clients = Clients(secure.leader.node.gateway, on_data=lambda: None, on_event=lambda: None)
-    data = b"AUTH wrong\n" + b"a\n" * STRANGER_SLICE_BYTES
+    data = b"AUTH wrong\n" + b"a\n" * UNAUTHENTICATED_SLICE_BYTES
     clients.read_buffer()[: len(data)] = data
     clients.data(clients.connected(SimpleNamespace(pause_reading=lambda: None)), len(data))
     assert clients.has_unprocessed_data
@@ -461,7 +461,7 @@ def test_little_is_parsed_before_the_login(secure):
 def test_only_some_strangers_wait_after_their_errors(secure, admin):
     """Each turn looks at all paused connections: 900 strangers added 8 ms to every command."""
     Talk(secure, secure.leader)(*["PING"] * 2 * REFUSALS_PER_S, wait=0)
-    strangers = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_STRANGERS + 4)]
+    strangers = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_UNAUTHENTICATED + 4)]
     for stranger in strangers:
         stranger.send(*["PING"] * 2 * FREE_REFUSALS)
     assert admin("PING", wait=0) == [b"PONG"]
@@ -475,7 +475,7 @@ def test_only_some_strangers_wait_after_their_errors(secure, admin):
 
 def test_only_some_logins_wait_after_wrong_passwords(secure):
     Talk(secure, secure.leader)(*["AUTH old"] * 2 * FREE_FAILURES, wait=SECOND)
-    outdated = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_STRANGERS + 1)]
+    outdated = [Talk(secure, secure.leader) for _ in range(MAX_WAITING_UNAUTHENTICATED + 1)]
     replies = [each("AUTH old", wait=0) for each in outdated]
-    assert replies == [[]] * MAX_WAITING_STRANGERS + [["TRYAGAIN"]]
+    assert replies == [[]] * MAX_WAITING_UNAUTHENTICATED + [["TRYAGAIN"]]
     assert Talk(secure, secure.leader)("AUTH secret", wait=0) == [b"OK"]

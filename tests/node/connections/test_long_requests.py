@@ -7,16 +7,16 @@ from tests.node.cluster import Cluster, encode
 from tests.node.members.test_levels import ask
 from tests.support.slice_timers import EveryPausePoint
 
-from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.node.connections.encoded_calls import EncodedCalls, encode_long_write
-from quorate.node.connections.request_sizes import MANY_WORDS, PART_WORDS
+from quorate.node.connections.request_sizes import MANY_ARGUMENTS, PART_ARGUMENTS
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.parser import COMMANDS, Parser
 from quorate.wire.announcement import LEVELS, Levels
 from quorate.wire.resp_limits import LargeRequestLimits
 
-MANY = [b"%d" % number for number in range(MANY_WORDS)]
+MANY = [b"%d" % number for number in range(MANY_ARGUMENTS)]
 INCREMENTS = [b"QUORATE.EXEC", b"0", *[b"2", b"INCR", b"n"] * 2000]
 LEVEL_6 = Levels(1, 6)
 
@@ -53,8 +53,8 @@ def test_calls_are_encoded_as_a_whole_transaction_is(arguments):
 
 
 def test_many_words_are_encoded_as_a_whole_request_is():
-    words = [b"DEL", *[b"k"] * (PART_WORDS + 3)]
-    assert encode_long_write(2, "", words) == encode_request(Request(2, "", words))
+    words = [b"DEL", *[b"k"] * (PART_ARGUMENTS + 3)]
+    assert encode_long_write(2, "", words) == encode_request(LoggedCommand(2, "", words))
     encoded = EncodedCalls()
     encoded.add(2, words)
     assert encoded.write("", []).command == encode_request(Transaction("", [], [(2, words)]))
@@ -159,8 +159,8 @@ def test_the_check_of_permissions_does_not_take_a_turn_for_each_command():
     "words",
     [
         [*INCREMENTS, "2", "INCR", "other"],
-        ["MSET", *["n", "1"] * MANY_WORDS, "other", "1"],
-        ["MGET", *["n"] * MANY_WORDS, "other"],
+        ["MSET", *["n", "1"] * MANY_ARGUMENTS, "other", "1"],
+        ["MGET", *["n"] * MANY_ARGUMENTS, "other"],
     ],
     ids=["transaction", "write", "read"],
 )

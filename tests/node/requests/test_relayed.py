@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.node.requests.relayed import MAX_QUESTIONS
+from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
 
 SECOND = 1_000_000
 
@@ -34,7 +34,7 @@ def test_what_is_not_passed_on(cluster, command, refusal):
 def test_questions_are_limited(cluster):
     """Nothing answers here: the servers of this test have no sockets."""
     question = ("QUORATE.ASK", 2, "QUORATE.STATUS")
-    *waited, last = replies(cluster, *[question] * (MAX_QUESTIONS + 1), wait=4 * SECOND)
-    assert len(waited) == MAX_QUESTIONS
+    *waited, last = replies(cluster, *[question] * (MAX_RELAYED_COMMANDS + 1), wait=4 * SECOND)
+    assert len(waited) == MAX_RELAYED_COMMANDS
     assert all("TRYAGAIN" in one and "has not answered in time" in one for one in waited)
-    assert f"not now: {MAX_QUESTIONS} other commands are being passed on" in last
+    assert f"not now: {MAX_RELAYED_COMMANDS} other commands are being passed on" in last

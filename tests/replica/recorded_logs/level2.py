@@ -6,7 +6,7 @@ level gets a log of its own.
 
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
-from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.entry import EntryKind, encode_date
 from quorate.replica.records import LevelChange
@@ -181,14 +181,14 @@ def execute_calls(log, calls=CALLS):
             case ["select", number]:
                 database = int(number)
             case words:
-                request = Request(database, "", [word.encode() for word in words])
+                request = LoggedCommand(database, "", [word.encode() for word in words])
                 log.execute(f"{line} (database {database})", encode_request(request))
 
 
 def expire_many(log):
     """More keys than one entry frees."""
     words = [[b"SET", b"%d" % key, b"", b"PX", b"5"] for key in range(1010)]
-    log.execute("many keys", *[encode_request(Request(0, "", each)) for each in words])
+    log.execute("many keys", *[encode_request(LoggedCommand(0, "", each)) for each in words])
     log.time_ms += 5
     log.append("most are freed", EntryKind.NO_OP)
     log.append("the others are freed", EntryKind.NO_OP)
@@ -204,14 +204,15 @@ def grow_hash(log):
         [b"HSET", b"large", b"3", b"again"],
     ):
         log.execute(
-            f"{words[0].decode()} of {len(words)} words", encode_request(Request(0, "", words))
+            f"{words[0].decode()} of {len(words)} words",
+            encode_request(LoggedCommand(0, "", words)),
         )
 
 
 def transact(log):
     calls = [(0, b"SET t 1".split()), (0, b"INCR t".split()), (3, b"GET t".split())]
     calls += [(0, b"APPEND large x".split()), (0, b"GETSET t new".split()), (0, [b"PING"])]
-    log.execute("a key to watch", encode_request(Request(0, "", b"SET t 0".split())))
+    log.execute("a key to watch", encode_request(LoggedCommand(0, "", b"SET t 0".split())))
     index = len(log.steps)
     for title, watched in {
         "transaction": [],
@@ -224,7 +225,9 @@ def transact(log):
 
 
 def change_dates(log):
-    log.execute("a key that expires", encode_request(Request(0, "", b"SET k v EX 60".split())))
+    log.execute(
+        "a key that expires", encode_request(LoggedCommand(0, "", b"SET k v EX 60".split()))
+    )
     log.append("an earlier date counts for nothing", EntryKind.NO_OP, encode_date(DATE_MS))
     date_ms = DATE_MS + log.time_ms + 60_000
     log.append("the date moves on after an outage", EntryKind.NO_OP, encode_date(date_ms))

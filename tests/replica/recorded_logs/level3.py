@@ -6,7 +6,7 @@ It has what level 3 adds. See `level2` on recording it anew.
 from tests.replica.recorded_logs.level2 import DATE_MS, execute_calls
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, use_sessions
 
-from quorate.kv.formats.entries import Request, Transaction, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
@@ -70,7 +70,7 @@ def grow(log):
         (0, b"MOVE copy 5".split()),
         (5, b"HSET copy 5 again 6 again".split()),
     ):
-        log.execute(words[0].decode(), encode_request(Request(database, "", words)))
+        log.execute(words[0].decode(), encode_request(LoggedCommand(database, "", words)))
 
 
 def read_in_a_transaction(log):

@@ -11,7 +11,7 @@ from quorate.codec.batch import OpenSession
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, prepare_rules
 from quorate.kv.acl.users import hash_password
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
@@ -60,7 +60,7 @@ def set_user(log, rules, name=b"app", by="0"):
 def try_writes(log, user):
     calls = [(0, line.encode().split()) for line in TRIED]
     for _, words in calls:
-        execute(log, Request(0, user, words))
+        execute(log, LoggedCommand(0, user, words))
     execute(log, Transaction(user, [], calls))
     execute(log, Transaction(user, [Watched(0, b"c", len(log.steps), False)], []))
 
@@ -95,7 +95,7 @@ def check_every_command(log):
 
 def own_sessions(log):
     session = log.operate("a user's session", OpenSession(-1))
-    write = encode_request(Request(0, APP, [b"INCR", b"n"]))
+    write = encode_request(LoggedCommand(0, APP, [b"INCR", b"n"]))
     for owner in (0, -2, -1, -1):
         log.write(f"a write of owner {owner}", session, 2, write, owner=owner)
     log.write("a fence", session, 3, b"", acked=3, owner=-1)

@@ -13,7 +13,13 @@ from tests.replica.recorded_logs.level4 import APP, execute, set_user
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Request, SetMaxMemory, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import (
+    LoggedCommand,
+    SetMaxMemory,
+    Transaction,
+    Watched,
+    encode_request,
+)
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
@@ -31,7 +37,7 @@ def transaction(calls, user="", watched=()):
 
 
 def request(line):
-    return encode_request(Request(0, "", line.encode().split()))
+    return encode_request(LoggedCommand(0, "", line.encode().split()))
 
 
 def call_every_command(log, choices):

@@ -22,7 +22,7 @@ class Client:
         self.ahead = ReadAhead(transport, self, 1, space, is_node_ready=False, **callbacks)
         self.ahead.replies_blocked()
 
-    def is_stranger(self, _connection):
+    def is_unauthenticated(self, _connection):
         self.is_stalled.set()
         return False
 

@@ -8,7 +8,7 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure, recover_command
 from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
 from quorate.cli.common.parameters import Seconds
 from quorate.replica.failures import Place
@@ -31,7 +31,7 @@ timeout_option = click.option(
 
 def find_failures(
     data: NodeData,
-    moment: Moment,
+    moment: PointInTime,
     describe: Callable[[Replay], ResultT],
     *,
     timeout_s: float,

@@ -9,11 +9,11 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
 from quorate.cli.backups.new_cluster import print_next_steps, read_new_cluster
 from quorate.cli.backups.sources import (
-    MomentType,
+    PointInTimeType,
     archive_location_of,
     cluster_id_of,
     describe_state,
@@ -36,7 +36,7 @@ from quorate.storage.identity import FILE_NAME
 @click.option(
     "--at",
     "moment",
-    type=MomentType(),
+    type=PointInTimeType(),
     help="The moment of an archive or a data directory: a time such as '2026-12-25 14:03:07' "
     "(local) or 2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
 )
@@ -55,7 +55,7 @@ from quorate.storage.identity import FILE_NAME
 def restore(
     source: str,
     *,
-    moment: Moment | None,
+    moment: PointInTime | None,
     data_dir: Path,
     cluster_id: str,
     node: int,

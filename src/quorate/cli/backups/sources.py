@@ -11,13 +11,13 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import PAGE, describe_failure
 from quorate.archive.archive import find_archive
-from quorate.archive.errors import DamageError, NoSuchMomentError, reading
+from quorate.archive.errors import DamageError, NoSuchPointInTimeError, reading
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.points_in_time import LATEST, Moment, replay_moment
+from quorate.archive.points_in_time import LATEST, PointInTime, replay_to_point_in_time
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
-from quorate.cli.common.point_in_time import describe_date, parse_moment
+from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
 from quorate.cli.common.progress_line import ProgressLine
 from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
@@ -34,7 +34,7 @@ from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.storage.quarantine import warning_of_quarantine
 
 
-class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
+class PointInTimeType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
     """An index or a time, in the forms of `moment_text`."""
 
     name = "time|index"
@@ -44,9 +44,9 @@ class MomentType(click.ParamType):  # type: ignore[type-arg]  # generic only for
         value: Any,  # noqa: ANN401 - click's signature
         param: click.Parameter | None,
         ctx: click.Context | None,
-    ) -> Moment:
+    ) -> PointInTime:
         try:
-            return parse_moment(str(value))
+            return parse_point_in_time(str(value))
         except ValueError as error:
             self.fail(f"{value!r} is no moment: {error}", param, ctx)
 
@@ -148,22 +148,22 @@ def archive_location_of(source: Source) -> str:
     return source.archive_location if isinstance(source, NodeData) else ""
 
 
-def replay_source(source: Source, moment: Moment | None) -> Replay:
+def replay_source(source: Source, moment: PointInTime | None) -> Replay:
     """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
     try:
         replay = _replay(source, moment)
-    except NoSuchMomentError as error:
+    except NoSuchPointInTimeError as error:
         if moment is None or moment.date_ms is None:
             raise
         understood = describe_date(moment.date_ms)
-        raise NoSuchMomentError(f"{error}. The moment was read as {understood}") from error
-    show_moment(moment, replay.remarks)
+        raise NoSuchPointInTimeError(f"{error}. The moment was read as {understood}") from error
+    show_point_in_time(moment, replay.remarks)
     if replay.date_ms is not None and replay.state.level > 1:
         warn_of_future_date(replay.date_ms)
     return replay
 
 
-def show_moment(moment: Moment | None, remarks: tuple[str, ...] = ()) -> None:
+def show_point_in_time(moment: PointInTime | None, remarks: tuple[str, ...] = ()) -> None:
     """Says how a time was understood, and what is doubtful about it."""
     if moment is not None and moment.date_ms is not None:
         click.echo(f"quorate: the moment is {describe_date(moment.date_ms)}", err=True)
@@ -182,10 +182,10 @@ def warn_of_future_date(date_ms: int) -> None:
         )
 
 
-def _replay(source: Source, moment: Moment | None) -> Replay:
+def _replay(source: Source, moment: PointInTime | None) -> Replay:
     if isinstance(source, BackupSource):
         replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
-        if moment not in {None, Moment(index=replay.index)}:
+        if moment not in {None, PointInTime(index=replay.index)}:
             raise CommandFailure(
                 f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
                 "Any moment can be restored from an archive (`quorate serve --archive`)"
@@ -199,7 +199,7 @@ def _replay(source: Source, moment: Moment | None) -> Replay:
             click.echo(f"quorate: warning: {text}", err=True)
         return replay
     with showing_progress(source):
-        replay = replay_moment(source, moment or LATEST, clock_ms=wall_clock_ms())
+        replay = replay_to_point_in_time(source, moment or LATEST, clock_ms=wall_clock_ms())
     if moment is not None and moment.date_ms is not None and replay.state.level == 1:
         click.echo(
             "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "

@@ -9,20 +9,20 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import PAGE, recover_command
 from quorate.archive.archive import Archive
 from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import LATEST, Moment
+from quorate.archive.points_in_time import LATEST, PointInTime
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.verification import Findings, verify_archive
 from quorate.cli.backups.failure_search import find_failures, timeout_option
 from quorate.cli.backups.sources import (
     BackupSource,
-    MomentType,
+    PointInTimeType,
     cluster_id_of,
     describe_state,
     doubts_about_log,
     open_source,
     replay_source,
-    show_moment,
+    show_point_in_time,
     showing_progress,
 )
 from quorate.cli.common.formatting import format_bytes
@@ -33,18 +33,20 @@ from quorate.runtime.clock import wall_clock_ms
 @click.argument("source", metavar="BACKUP|ARCHIVE|DATA_DIR")
 @click.option(
     "--since",
-    type=MomentType(),
+    type=PointInTimeType(),
     help="Of an archive, read only what this moment and later ones need; written as for "
     "`quorate restore --at`.",
 )
 @click.option(
     "--at",
     "moment",
-    type=MomentType(),
+    type=PointInTimeType(),
     help="Read only what this one moment needs; written as for `quorate restore`.",
 )
 @timeout_option
-def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: float) -> None:
+def verify(
+    source: str, since: PointInTime | None, moment: PointInTime | None, timeout_s: float
+) -> None:
     """Reads a backup, an archive or a data directory through, and says what it holds.
 
     It executes the whole log of an archive, and compares the state with each snapshot on the way.
@@ -59,7 +61,7 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
         if isinstance(opened, NodeData):
             located, remarks = opened.locate(moment or LATEST, clock_ms=wall_clock_ms())
             lines, problem = _verify_directory(opened, located, timeout_s)
-            show_moment(moment, remarks)
+            show_point_in_time(moment, remarks)
         elif isinstance(opened, BackupSource) or moment is not None:
             replay = replay_source(opened, moment)
             kind = "backup" if isinstance(opened, BackupSource) else "archive"
@@ -68,7 +70,7 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
             lines = [f"{kind} of cluster {cluster_id_of(opened)}: {replay.position}"]
             lines += describe_state(replay)
         else:
-            show_moment(since)
+            show_point_in_time(since)
             with showing_progress(opened):
                 findings = verify_archive(opened, since=since)
             lines, problem = list(_report(opened, findings)), _problem(opened, findings)
@@ -79,7 +81,9 @@ def verify(source: str, since: Moment | None, moment: Moment | None, timeout_s: 
     click.echo("nothing is damaged or missing")
 
 
-def _verify_directory(data: NodeData, moment: Moment, timeout_s: float) -> tuple[list[str], str]:
+def _verify_directory(
+    data: NodeData, moment: PointInTime, timeout_s: float
+) -> tuple[list[str], str]:
     """Returns the lines that follow those on failing commands, and what is wrong."""
 
     def describe(replay: Replay) -> list[str]:

@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from quorate.archive.names import format_date, milliseconds_of
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 
 _EXAMPLES = (
     "write a time such as '2026-12-25 14:03:07' (local) or 2026-12-25T13:03:07Z, or the index of "
@@ -73,7 +73,7 @@ _ADVICE = (
 )
 
 
-def parse_moment(text: str) -> Moment:
+def parse_point_in_time(text: str) -> PointInTime:
     """Returns the moment that a text names. A time without a zone is that of this machine.
 
     Raises:
@@ -84,12 +84,12 @@ def parse_moment(text: str) -> Moment:
         text = line[1] or line[2]
     text = text.strip("[]'\"")
     if index := _index(text):
-        return Moment(index=int(index[1] or index[2]))
+        return PointInTime(index=int(index[1] or index[2]))
     if seconds := _seconds(text):
-        return Moment(date_ms=int(seconds[1]) * 1000 + _milliseconds(seconds[2]))
+        return PointInTime(date_ms=int(seconds[1]) * 1000 + _milliseconds(seconds[2]))
     for form in _FORMS:
         if found := form.fullmatch(text):
-            return Moment(date_ms=_date_ms(found.groupdict(default="")))
+            return PointInTime(date_ms=_date_ms(found.groupdict(default="")))
     reasons = (reason for form, reason in _ADVICE if re.fullmatch(form, text, re.IGNORECASE))
     raise ValueError("; ".join([*reasons, _EXAMPLES]))
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from quorate.archive.points_in_time import Moment
-from quorate.cli.backups.sources import MomentType
+from quorate.archive.points_in_time import PointInTime
+from quorate.cli.backups.sources import PointInTimeType
 from quorate.cli.common.cluster_options import optional_cluster_options
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds, WholeNumber
@@ -45,7 +45,7 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 @click.option(
     "--at",
     "moment",
-    type=MomentType(),
+    type=PointInTimeType(),
     help="The moment of an archive or a data directory, as for `quorate restore`. By default the "
     "latest one.",
 )
@@ -77,7 +77,7 @@ def export(
     servers: tuple[str, ...],
     access: Access,
     source: str | None,
-    moment: Moment | None,
+    moment: PointInTime | None,
     databases: tuple[int, ...],
     patterns: tuple[str, ...],
     timeout: float,
@@ -113,7 +113,7 @@ def export(
 
 
 def _check_source(
-    file: Path | None, servers: tuple[str, ...], source: str | None, moment: Moment | None
+    file: Path | None, servers: tuple[str, ...], source: str | None, moment: PointInTime | None
 ) -> None:
     if source is None:
         if moment is not None:

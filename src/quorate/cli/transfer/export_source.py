@@ -8,7 +8,7 @@ from pathlib import Path
 from quorate.admin.errors import CommandFailure
 from quorate.archive.date_search import read_head
 from quorate.archive.errors import reading
-from quorate.archive.points_in_time import Moment
+from quorate.archive.points_in_time import PointInTime
 from quorate.cli.backups.download import download_backup
 from quorate.cli.backups.sources import (
     BackupSource,
@@ -37,7 +37,7 @@ def records_of_cluster(
 
 
 @contextlib.contextmanager
-def records_of_source(source: str, moment: Moment | None) -> Iterator[Iterator[Record]]:
+def records_of_source(source: str, moment: PointInTime | None) -> Iterator[Iterator[Record]]:
     """Gives the records of a backup, or of a moment in an archive or a data directory."""
     with open_source(source) as opened:
         if isinstance(opened, BackupSource) and moment is None:

@@ -30,7 +30,7 @@ class ImportConsole:
     def __init__(self, *, is_live: bool) -> None:
         self._progress = ProgressLine()
         self._logged_at = monotonic_us()
-        self._is_patient = is_live
+        self._extends_deadlines = is_live
         self._is_interrupted = False
         self._is_switch_asked = False
         self._has_input = sys.stdin is not None
@@ -43,11 +43,11 @@ class ImportConsole:
             signal.signal(signal.SIGUSR1, self._ask_for_switch)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
-        if not self._is_patient:
+        if not self._extends_deadlines:
             self._is_interrupted = False
             signal.alarm(0)
             raise KeyboardInterrupt
-        self._is_patient, self._is_interrupted = False, True
+        self._extends_deadlines, self._is_interrupted = False, True
         signal.alarm(MAX_INTERRUPTION_DELAY_S)
 
     def _ask_for_switch(self, _number: int, _frame: FrameType | None) -> None:

@@ -108,9 +108,9 @@ class ServerConnection:
                 raise UncheckedLoginError(f"{self._server} did not check the login: {reply}")
             self._is_logging_in = False
 
-    def submit(self, *words: bytes) -> None:
+    def submit(self, *arguments: bytes) -> None:
         """Adds a command; it is sent when `next_reply` has to wait."""
-        self._unsent.append(encode_command(*words))
+        self._unsent.append(encode_command(*arguments))
 
     async def next_reply(self, deadline: float | None = None) -> ReceivedReply:
         """Returns the next reply; a deadline in the loop's time takes the place of the timeout."""

@@ -69,7 +69,7 @@ class AsyncConnection(OnceConnection):
         if await can_read():
             raise redis.ConnectionError("the node has ended the connection")
         result.is_sent = True
-        await link.send_packed_command([encode_command(*words) for words in commands])
+        await link.send_packed_command([encode_command(*arguments) for arguments in commands])
         while len(result.replies) < len(commands):
             try:
                 result.replies.append(await link.read_response(disconnect_on_error=False))

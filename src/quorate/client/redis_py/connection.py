@@ -10,7 +10,7 @@ import redis
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import ClerkError
-from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.steps import Step, StepResult, Steps, Words
 from quorate.client.redis_py.errors import for_redis_py
 from quorate.client.redis_py.pools import cluster_of
@@ -65,7 +65,7 @@ class OnceConnection:
         self._replies: deque[Any] = deque()
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         self._cluster = cluster_of(options)
-        self._conversation = Conversation(
+        self._conversation = ClientState(
             self._cluster, timeout_us, random.SystemRandom(), cluster_pin
         )
 

@@ -82,11 +82,14 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     selectors: tuple[Selector, ...] = (Selector(),)
     sanitizes: bool = True
 
-    def check(self, command: Command, words: list[bytes]) -> None:
+    def check(self, command: Command, arguments: list[bytes]) -> None:
         """Raises `DeniedError` unless this call is allowed."""
-        name, categories = command.permission(words)
+        name, categories = command.permission(arguments)
         self.require(
-            name, categories, words[1] if len(words) > 1 else b"", command.used_keys(words)
+            name,
+            categories,
+            arguments[1] if len(arguments) > 1 else b"",
+            command.used_keys(arguments),
         )
 
     def require(

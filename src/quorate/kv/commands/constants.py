@@ -1,6 +1,6 @@
 """Commands that have nothing to do with the data, as transactions and scripts execute them."""
 
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.protocol.replies import OK, Reply, SimpleString
 
@@ -8,20 +8,20 @@ CONSTANTS = Family("connection")
 
 
 @CONSTANTS.command("ECHO message", "fast", "")
-def echo(_: Call, message: bytes) -> Reply:
+def echo(_: Context, message: bytes) -> Reply:
     return message
 
 
 @CONSTANTS.command("PING [message]", "fast", "")
-def ping(_: Call, *message: bytes) -> Reply:
+def ping(_: Context, *message: bytes) -> Reply:
     return message[0] if message else SimpleString("PONG")
 
 
 @CONSTANTS.command("SELECT index", "fast", "")
-def select(_: Call, __: int) -> Reply:
+def select(_: Context, __: int) -> Reply:
     return OK
 
 
 @CONSTANTS.command("UNWATCH", "fast", "")
-def unwatch(_: Call) -> Reply:
+def unwatch(_: Context) -> Reply:
     return OK

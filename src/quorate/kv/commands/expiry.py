@@ -4,7 +4,7 @@ from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.values import Value
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import Reply
@@ -15,26 +15,28 @@ _OPTIONS = "[NX] [XX] [GT] [LT]"
 _UNKNOWN_OPTION = "Unsupported option {}"
 
 
-def _deadline(call: Call, key: bytes) -> int:
+def _deadline(context: Context, key: bytes) -> int:
     """Returns when a key expires; -1 if it does not, -2 if there is none."""
-    if call.database.get(key) is None:
+    if context.database.get(key) is None:
         return -2
-    deadline_ms = call.database.deadline(key)
+    deadline_ms = context.database.deadline(key)
     return -1 if deadline_ms is None else deadline_ms
 
 
-def _left_ms(call: Call, key: bytes) -> int:
-    deadline_ms = _deadline(call, key)
-    return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - call.time_ms)
+def _left_ms(context: Context, key: bytes) -> int:
+    deadline_ms = _deadline(context, key)
+    return deadline_ms if deadline_ms < 0 else max(0, deadline_ms - context.time_ms)
 
 
-def _date(call: Call, key: bytes) -> int:
-    deadline_ms = _deadline(call, key)
-    return deadline_ms if deadline_ms < 0 else call.keyspace.clock.date_of(deadline_ms)
+def _date(context: Context, key: bytes) -> int:
+    deadline_ms = _deadline(context, key)
+    return deadline_ms if deadline_ms < 0 else context.keyspace.clock.date_of(deadline_ms)
 
 
-def _pay_for_change(call: Call, value: Value) -> None:
-    call.spend_from_level_7(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0))
+def _pay_for_change(context: Context, value: Value) -> None:
+    context.spend_from_level_7(
+        DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0)
+    )
 
 
 def _seconds(time_ms: int) -> int:
@@ -47,8 +49,8 @@ def _seconds(time_ms: int) -> int:
     "How many seconds a key still has; -1 if it does not expire, -2 if it does not exist.",
     level=2,
 )
-def ttl(call: Call, key: bytes) -> Reply:
-    return _seconds(_left_ms(call, key))
+def ttl(context: Context, key: bytes) -> Reply:
+    return _seconds(_left_ms(context, key))
 
 
 @EXPIRY.command(
@@ -57,8 +59,8 @@ def ttl(call: Call, key: bytes) -> Reply:
     "How many milliseconds a key still has; -1 and -2 as for TTL.",
     level=2,
 )
-def pttl(call: Call, key: bytes) -> Reply:
-    return _left_ms(call, key)
+def pttl(context: Context, key: bytes) -> Reply:
+    return _left_ms(context, key)
 
 
 @EXPIRY.command(
@@ -67,8 +69,8 @@ def pttl(call: Call, key: bytes) -> Reply:
     "When a key expires, in seconds since 1970; -1 and -2 as for TTL.",
     level=2,
 )
-def expiretime(call: Call, key: bytes) -> Reply:
-    return _seconds(_date(call, key))
+def expiretime(context: Context, key: bytes) -> Reply:
+    return _seconds(_date(context, key))
 
 
 @EXPIRY.command(
@@ -77,8 +79,8 @@ def expiretime(call: Call, key: bytes) -> Reply:
     "When a key expires, in milliseconds since 1970; -1 and -2 as for TTL.",
     level=2,
 )
-def pexpiretime(call: Call, key: bytes) -> Reply:
-    return _date(call, key)
+def pexpiretime(context: Context, key: bytes) -> Reply:
+    return _date(context, key)
 
 
 @EXPIRY.command(
@@ -88,8 +90,8 @@ def pexpiretime(call: Call, key: bytes) -> Reply:
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
-def expire(call: Call, key: bytes, seconds: int) -> Reply:
-    return _expire(call, key, seconds * 1000, call.time_ms, "expire")
+def expire(context: Context, key: bytes, seconds: int) -> Reply:
+    return _expire(context, key, seconds * 1000, context.time_ms, "expire")
 
 
 @EXPIRY.command(
@@ -99,8 +101,8 @@ def expire(call: Call, key: bytes, seconds: int) -> Reply:
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
-def pexpire(call: Call, key: bytes, milliseconds: int) -> Reply:
-    return _expire(call, key, milliseconds, call.time_ms, "pexpire")
+def pexpire(context: Context, key: bytes, milliseconds: int) -> Reply:
+    return _expire(context, key, milliseconds, context.time_ms, "pexpire")
 
 
 @EXPIRY.command(
@@ -110,8 +112,8 @@ def pexpire(call: Call, key: bytes, milliseconds: int) -> Reply:
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
-def expireat(call: Call, key: bytes, seconds: int) -> Reply:
-    return _expire(call, key, seconds * 1000, None, "expireat")
+def expireat(context: Context, key: bytes, seconds: int) -> Reply:
+    return _expire(context, key, seconds * 1000, None, "expireat")
 
 
 @EXPIRY.command(
@@ -121,20 +123,22 @@ def expireat(call: Call, key: bytes, seconds: int) -> Reply:
     level=2,
     unknown_option=_UNKNOWN_OPTION,
 )
-def pexpireat(call: Call, key: bytes, milliseconds: int) -> Reply:
-    return _expire(call, key, milliseconds, None, "pexpireat")
+def pexpireat(context: Context, key: bytes, milliseconds: int) -> Reply:
+    return _expire(context, key, milliseconds, None, "pexpireat")
 
 
-def _expire(call: Call, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
+def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
     """Lets a key expire this long after `start_ms`; without that, at this date."""
-    database, options = call.database, call.options
+    database, options = context.database, context.options
     if "NX" in options and len(options) > 1:
         raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
     if "GT" in options and "LT" in options:
         raise CommandError("GT and LT options at the same time are not compatible")
     if not -MAX_INTEGER - 1 <= time_ms <= MAX_INTEGER - (start_ms or 0):
         raise CommandError(f"invalid expire time in '{command}' command")
-    deadline_ms = call.keyspace.clock.time_of(time_ms) if start_ms is None else start_ms + time_ms
+    deadline_ms = (
+        context.keyspace.clock.time_of(time_ms) if start_ms is None else start_ms + time_ms
+    )
     value = database.get(key)
     if value is None:
         return 0
@@ -147,8 +151,8 @@ def _expire(call: Call, key: bytes, time_ms: int, start_ms: int | None, command:
         or ("LT" in options and old is not None and deadline_ms >= old)
     ):
         return 0
-    _pay_for_change(call, value)
-    if deadline_ms <= call.time_ms:
+    _pay_for_change(context, value)
+    if deadline_ms <= context.time_ms:
         database.delete(key)
     else:
         database.set(key, value, deadline_ms)
@@ -161,10 +165,10 @@ def _expire(call: Call, key: bytes, time_ms: int, start_ms: int | None, command:
     "Lets a key not expire any more. Answers 1, or 0 if it does not exist or did not expire.",
     level=2,
 )
-def persist(call: Call, key: bytes) -> Reply:
-    value = call.database.get(key)
-    if value is None or call.database.deadline(key) is None:
+def persist(context: Context, key: bytes) -> Reply:
+    value = context.database.get(key)
+    if value is None or context.database.deadline(key) is None:
         return 0
-    _pay_for_change(call, value)
-    call.database.set(key, value)
+    _pay_for_change(context, value)
+    context.database.set(key, value)
     return 1

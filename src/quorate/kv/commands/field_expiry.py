@@ -11,7 +11,7 @@ from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import parse_at_least
 from quorate.kv.table.syntax import parse_integer
@@ -35,13 +35,13 @@ _REMOVED: Final = 2
 
 
 def _parse_fields(
-    words: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
+    arguments: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
 ) -> tuple[bytes, ...]:
-    if words[0].upper() != b"FIELDS":
+    if arguments[0].upper() != b"FIELDS":
         raise CommandError("Mandatory argument FIELDS is missing or not at the right position")
-    if parse_at_least(words[1], 1, wrong_number) != len(words) - 2:
+    if parse_at_least(arguments[1], 1, wrong_number) != len(arguments) - 2:
         raise CommandError("The `numfields` parameter must match the number of arguments")
-    return words[2:]
+    return arguments[2:]
 
 
 def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
@@ -49,31 +49,33 @@ def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
     return chain.from_iterable(string_parts(names))
 
 
-def _pay_for_changes(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
-    call.spend(_CHANGE_STEPS * len(names))
-    pay_for_changes(call, fields, len(names), total_length(names))
+def _pay_for_changes(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
+    context.spend(_CHANGE_STEPS * len(names))
+    pay_for_changes(context, fields, len(names), total_length(names))
 
 
-def _deadline(call: Call, fields: Hash, field: bytes) -> int:
+def _deadline(context: Context, fields: Hash, field: bytes) -> int:
     """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
     deadline_ms = fields.deadline(field)
     if deadline_ms is None:
         return _NO_FIELD if fields.get(field) is None else _NO_DEADLINE
-    return deadline_ms if deadline_ms > call.keyspace.clock.now_ms else _NO_FIELD
+    return deadline_ms if deadline_ms > context.keyspace.clock.now_ms else _NO_FIELD
 
 
-def _origin_ms(call: Call) -> int:
+def _origin_ms(context: Context) -> int:
     """Returns the time of `Clock` at which the dates of clients begin."""
-    return -call.keyspace.clock.shift_ms
+    return -context.keyspace.clock.shift_ms
 
 
-def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit_ms: int) -> Reply:
+def _times(
+    context: Context, key: bytes, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
+) -> Reply:
     """Returns how long after `start_ms` fields expire, rounded up."""
-    fields, names = call.collection(key, Hash), _parse_fields(words)
-    call.spend(_READ_STEPS * len(names))
+    fields, names = context.collection(key, Hash), _parse_fields(arguments)
+    context.spend(_READ_STEPS * len(names))
     return [
         each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
-        for each in map(partial(_deadline, call, fields), _each(names))
+        for each in map(partial(_deadline, context, fields), _each(names))
     ]
 
 
@@ -82,13 +84,13 @@ def _times(call: Call, key: bytes, words: tuple[bytes, ...], start_ms: int, unit
     "readonly fast",
     "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
 )
-def httl(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, call.time_ms, _SECOND_MS)
+def httl(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, context.time_ms, _SECOND_MS)
 
 
 @_command(f"HPTTL key {_FIELDS}", "readonly fast", "As `HTTL`, in milliseconds.")
-def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, call.time_ms, 1)
+def hpttl(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, context.time_ms, 1)
 
 
 @_command(
@@ -96,13 +98,13 @@ def hpttl(call: Call, key: bytes, *words: bytes) -> Reply:
     "readonly fast",
     "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
 )
-def hexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, _origin_ms(call), _SECOND_MS)
+def hexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, _origin_ms(context), _SECOND_MS)
 
 
 @_command(f"HPEXPIRETIME key {_FIELDS}", "readonly fast", "As `HEXPIRETIME`, in milliseconds.")
-def hpexpiretime(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _times(call, key, words, _origin_ms(call), 1)
+def hpexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, _origin_ms(context), 1)
 
 
 def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
@@ -113,48 +115,48 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
     return new_ms < old_ms if condition == b"LT" else condition != b"NX"
 
 
-def _check_growth(call: Call, fields: Hash, names: tuple[bytes, ...]) -> None:
+def _check_growth(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
     """Refuses deadlines for these fields if they would not fit."""
-    if call.keyspace.max_memory:
+    if context.keyspace.max_memory:
         existing = [name for name in _each(names) if fields.get(name) is not None]
-        check_additions(call, fields.deadlines or SortedSet(), existing, total_length(existing))
+        check_additions(context, fields.deadlines or SortedSet(), existing, total_length(existing))
 
 
 def _expire(
-    call: Call, command: str, words: tuple[bytes, ...], start_ms: int, unit_ms: int
+    context: Context, command: str, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
     """Lets fields expire some time after `start_ms`. The words begin with the key."""
-    key = words[0]
-    fields = call.collection(key, Hash)
-    deadline_ms = start_ms + parse_integer(words[1]) * unit_ms
+    key = arguments[0]
+    fields = context.collection(key, Hash)
+    deadline_ms = start_ms + parse_integer(arguments[1]) * unit_ms
     if deadline_ms < start_ms:
         raise CommandError("invalid expire time, must be >= 0")
-    if deadline_ms - _origin_ms(call) > LATEST_FIELD_DEADLINE_MS:
+    if deadline_ms - _origin_ms(context) > LATEST_FIELD_DEADLINE_MS:
         raise CommandError(f"invalid expire time in '{command}' command")
-    condition = words[2].upper()
-    rest = words[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else words[2:]
+    condition = arguments[2].upper()
+    rest = arguments[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else arguments[2:]
     names = _parse_fields(rest, "Parameter `numFields` should be greater than 0")
-    _pay_for_changes(call, fields, names)
-    if deadline_ms > call.time_ms:
-        _check_growth(call, fields, names)
+    _pay_for_changes(context, fields, names)
+    if deadline_ms > context.time_ms:
+        _check_growth(context, fields, names)
     results: list[int] = []
     has_changed = False
     for name in _each(names):
-        old_ms = _deadline(call, fields, name)
+        old_ms = _deadline(context, fields, name)
         if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
             results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
             continue
         if not has_changed:
-            call.database.prepare_change(key, fields)
+            context.database.prepare_change(key, fields)
             has_changed = True
-        if deadline_ms > call.time_ms:
+        if deadline_ms > context.time_ms:
             fields.set_deadline(name, deadline_ms)
             results.append(_CHANGED)
         else:
             fields.pop(name)
             results.append(_REMOVED)
     if has_changed:
-        call.database.update(key, fields)
+        context.database.update(key, fields)
     return results
 
 
@@ -164,8 +166,8 @@ def _expire(
     "Lets fields expire, with conditions as for `EXPIRE`. Answers for each field 1, or 2 if it is "
     "removed at once, 0 if the condition is not met, -2 if it does not exist.",
 )
-def hexpire(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hexpire", words, call.time_ms, _SECOND_MS)
+def hexpire(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hexpire", arguments, context.time_ms, _SECOND_MS)
 
 
 @_command(
@@ -173,8 +175,8 @@ def hexpire(call: Call, *words: bytes) -> Reply:
     "write denyoom fast",
     "As `HEXPIRE`, in milliseconds.",
 )
-def hpexpire(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hpexpire", words, call.time_ms, 1)
+def hpexpire(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hpexpire", arguments, context.time_ms, 1)
 
 
 @_command(
@@ -182,8 +184,8 @@ def hpexpire(call: Call, *words: bytes) -> Reply:
     "write denyoom fast",
     "As `HEXPIRE`, at a date in seconds since 1970.",
 )
-def hexpireat(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hexpireat", words, _origin_ms(call), _SECOND_MS)
+def hexpireat(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hexpireat", arguments, _origin_ms(context), _SECOND_MS)
 
 
 @_command(
@@ -191,8 +193,8 @@ def hexpireat(call: Call, *words: bytes) -> Reply:
     "write denyoom fast",
     "As `HEXPIRE`, at a date in milliseconds since 1970.",
 )
-def hpexpireat(call: Call, *words: bytes) -> Reply:
-    return _expire(call, "hpexpireat", words, _origin_ms(call), 1)
+def hpexpireat(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hpexpireat", arguments, _origin_ms(context), 1)
 
 
 @_command(
@@ -200,17 +202,17 @@ def hpexpireat(call: Call, *words: bytes) -> Reply:
     "write fast",
     "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
 )
-def hpersist(call: Call, key: bytes, *words: bytes) -> Reply:
-    fields, names = call.collection(key, Hash), _parse_fields(words)
-    _pay_for_changes(call, fields, names)
-    if all(_deadline(call, fields, name) < 0 for name in _each(names)):
-        return [_deadline(call, fields, name) for name in _each(names)]
-    call.database.prepare_change(key, fields)
+def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    fields, names = context.collection(key, Hash), _parse_fields(arguments)
+    _pay_for_changes(context, fields, names)
+    if all(_deadline(context, fields, name) < 0 for name in _each(names)):
+        return [_deadline(context, fields, name) for name in _each(names)]
+    context.database.prepare_change(key, fields)
     results: list[int] = []
     for name in _each(names):
-        old_ms = _deadline(call, fields, name)
+        old_ms = _deadline(context, fields, name)
         if old_ms > 0:
             fields.set_deadline(name, None)
         results.append(_CHANGED if old_ms > 0 else old_ms)
-    call.database.update(key, fields)
+    context.database.update(key, fields)
     return results

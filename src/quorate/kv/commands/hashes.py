@@ -23,7 +23,7 @@ from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
@@ -42,21 +42,21 @@ _SHORT_PAIRS_BYTES: Final = 512
 """In pairs up to this length together, it is not worth telling names from values."""
 
 
-def _pay_for_fields(call: Call, fields: Hash, count: int, length: int) -> None:
+def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
     """Pays for setting or removing this many fields, with names of this length together."""
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
-    call.spend_from_level_7(steps * count)
-    pay_for_changes(call, fields, count, length)
+    context.spend_from_level_7(steps * count)
+    pay_for_changes(context, fields, count, length)
 
 
-def _prepare_pairs(call: Call, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
+def _prepare_pairs(context: Context, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
     """Pays for setting fields to values, all of this length; refuses them if they would not fit."""
     count, name_bytes = len(pairs) // 2, length
     if length > _SHORT_PAIRS_BYTES:
         name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
-    _pay_for_fields(call, fields, count, name_bytes)
+    _pay_for_fields(context, fields, count, name_bytes)
     most = fields.size_for(count, length)
-    call.check_growth(most if call.keyspace.has_room_for(most) else _growth(fields, pairs))
+    context.check_growth(most if context.keyspace.has_room_for(most) else _growth(fields, pairs))
 
 
 def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
@@ -78,11 +78,11 @@ def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
     "Sets fields of a hash. Answers how many of them are new.",
     level=2,
 )
-def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
-    length = checked_length(call, pairs)
-    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
-    _prepare_pairs(call, fields, pairs, length)
-    call.database.prepare_change(key, fields)
+def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
+    length = checked_length(context, pairs)
+    fields, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
+    _prepare_pairs(context, fields, pairs, length)
+    context.database.prepare_change(key, fields)
     added = 0
     for part in string_parts(pairs):
         for position in range(0, len(part), 2):
@@ -92,13 +92,13 @@ def hset(call: Call, key: bytes, *pairs: bytes) -> Reply:
                     fields.pop(field)
                 fields.set_deadline(field, None)
             added += fields.set(field, part[position + 1]) is None
-    call.database.update(key, fields)
+    context.database.update(key, fields)
     return added
 
 
 @HASHES.command("HGET key field", "readonly fast", "The value of a field, or nil.", level=2)
-def hget(call: Call, key: bytes, field: bytes) -> Reply:
-    return call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms)
+def hget(context: Context, key: bytes, field: bytes) -> Reply:
+    return context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms)
 
 
 @HASHES.command(
@@ -107,9 +107,9 @@ def hget(call: Call, key: bytes, field: bytes) -> Reply:
     "The values of several fields, and nil for missing ones.",
     level=2,
 )
-def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
-    of_key, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
-    call.spend_from_level_7((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
+    of_key, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
+    context.spend_from_level_7((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
     values: list[bytes | None] = []
     length = 0
     for part in string_parts(fields):
@@ -117,21 +117,21 @@ def hmget(call: Call, key: bytes, *fields: bytes) -> Reply:
             value = of_key.value_at(field, now_ms)
             values.append(value)
             length += 0 if value is None else len(value)
-    call.check_reply(length)
+    context.check_reply(length)
     return values
 
 
 @HASHES.command(
     "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
 )
-def hexists(call: Call, key: bytes, field: bytes) -> Reply:
-    return int(hget(call, key, field) is not None)
+def hexists(context: Context, key: bytes, field: bytes) -> Reply:
+    return int(hget(context, key, field) is not None)
 
 
 @HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
-def hlen(call: Call, key: bytes) -> Reply:
-    fields = call.collection(key, Hash)
-    return len(fields) - fields.expired_at(call.keyspace.clock.now_ms)
+def hlen(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return len(fields) - fields.expired_at(context.keyspace.clock.now_ms)
 
 
 @HASHES.command(
@@ -140,18 +140,18 @@ def hlen(call: Call, key: bytes) -> Reply:
     "Removes fields of a hash, and the key with the last one. Answers how many existed.",
     level=2,
 )
-def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
-    fields, now_ms = call.collection(key, Hash), call.keyspace.clock.now_ms
+def hdel(context: Context, key: bytes, *doomed: bytes) -> Reply:
+    fields, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
     if not len(fields):
         return 0
-    _pay_for_fields(call, fields, len(doomed), total_length(doomed))
-    call.database.prepare_change(key, fields)
+    _pay_for_fields(context, fields, len(doomed), total_length(doomed))
+    context.database.prepare_change(key, fields)
     before = len(fields)
     for part in string_parts(doomed):
         for field in part:
             if fields.value_at(field, now_ms) is not None:
                 fields.pop(field)
-    call.database.update(key, fields)
+    context.database.update(key, fields)
     return before - len(fields)
 
 
@@ -161,30 +161,33 @@ def hdel(call: Call, key: bytes, *doomed: bytes) -> Reply:
     "Sets fields of a hash, as `HSET`. Answers OK.",
     level=COLLECTIONS_LEVEL,
 )
-def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
-    hset(call, key, *pairs)
+def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
+    hset(context, key, *pairs)
     return OK
 
 
 @_command(
     "HSTRLEN key field", "readonly fast", "The length of the value of a field, or 0.", keys="-"
 )
-def hstrlen(call: Call, key: bytes, field: bytes) -> Reply:
-    return len(call.collection(key, Hash).value_at(field, call.keyspace.clock.now_ms) or b"")
+def hstrlen(context: Context, key: bytes, field: bytes) -> Reply:
+    return len(context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms) or b"")
 
 
 # ---------------------------------------------------------------------- changes of one field
 
 
-def _store(call: Call, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
+def _store(context: Context, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
     """Sets a field. One that exists keeps its time to live."""
     pair = [field, value]
-    _prepare_pairs(call, fields, pair, checked_length(call, pair))
-    call.database.prepare_change(key, fields)
-    if fields.deadlines is not None and fields.value_at(field, call.keyspace.clock.now_ms) is None:
+    _prepare_pairs(context, fields, pair, checked_length(context, pair))
+    context.database.prepare_change(key, fields)
+    if (
+        fields.deadlines is not None
+        and fields.value_at(field, context.keyspace.clock.now_ms) is None
+    ):
         fields.pop(field)
     fields.set(field, value)
-    call.database.update(key, fields)
+    context.database.update(key, fields)
 
 
 @_command(
@@ -192,11 +195,11 @@ def _store(call: Call, key: bytes, fields: Hash, field: bytes, value: bytes) -> 
     "write denyoom fast",
     "Sets a field that does not exist. Answers 1, or 0 if it exists.",
 )
-def hsetnx(call: Call, key: bytes, field: bytes, value: bytes) -> Reply:
-    fields = call.collection(key, Hash)
-    if fields.value_at(field, call.keyspace.clock.now_ms) is not None:
+def hsetnx(context: Context, key: bytes, field: bytes, value: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    if fields.value_at(field, context.keyspace.clock.now_ms) is not None:
         return 0
-    _store(call, key, fields, field, value)
+    _store(context, key, fields, field, value)
     return 1
 
 
@@ -206,17 +209,17 @@ def hsetnx(call: Call, key: bytes, field: bytes, value: bytes) -> Reply:
     "Adds to the integer in a field, which begins with 0. Answers the sum.",
     keys="rw",
 )
-def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
+def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Reply:
     total = parse_integer(increment)
-    fields = call.collection(key, Hash)
-    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    fields = context.collection(key, Hash)
+    old = fields.value_at(field, context.keyspace.clock.now_ms)
     try:
         total += 0 if old is None else parse_integer(old)
     except CommandError:
         raise CommandError("hash value is not an integer") from None
     if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
         raise CommandError("increment or decrement would overflow")
-    _store(call, key, fields, field, str(total).encode())
+    _store(context, key, fields, field, str(total).encode())
     return total
 
 
@@ -234,55 +237,55 @@ def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction
     "Adds to the number in a field, which begins with 0. Answers the sum, with up to 17 decimals.",
     keys="rw",
 )
-def hincrbyfloat(call: Call, key: bytes, field: bytes, number: bytes) -> Reply:
-    call.spend_from_level_7(_FLOAT_STEPS)
+def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> Reply:
+    context.spend_from_level_7(_FLOAT_STEPS)
     increment = _parse_finite(
         number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
     )
-    fields = call.collection(key, Hash)
-    old = fields.value_at(field, call.keyspace.clock.now_ms)
+    fields = context.collection(key, Hash)
+    old = fields.value_at(field, context.keyspace.clock.now_ms)
     before = _parse_finite(
         b"0" if old is None else old,
         if_infinite="increment would produce NaN or Infinity",
         if_invalid="hash value is not a float",
     )
     total = format_float(add(before, increment))
-    call.check_reply(len(total))
-    _store(call, key, fields, field, total)
+    context.check_reply(len(total))
+    _store(context, key, fields, field, total)
     return total
 
 
 # ---------------------------------------------------------------------- many fields
 
 
-def _values(call: Call, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
+def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
     """Returns the values of fields, each behind its name if wanted. Uses up the list of names."""
-    call.spend(lookup_steps(names) + REPLY_STEPS * len(names))
-    words: list[bytes] = []
+    context.spend(lookup_steps(names) + REPLY_STEPS * len(names))
+    arguments: list[bytes] = []
     for part in string_parts(names):
         for name in part:
             if has_names:
-                words.append(name)
-            words.append(fields.get(name) or b"")
+                arguments.append(name)
+            arguments.append(fields.get(name) or b"")
     release(names)
-    return checked(call, words)
+    return checked(context, arguments)
 
 
 @_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
-def hgetall(call: Call, key: bytes) -> Reply:
-    fields = call.collection(key, Hash)
-    return Shaped(Shape.MAP, _values(call, fields, all_members(call, fields), has_names=True))
+def hgetall(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return Shaped(Shape.MAP, _values(context, fields, all_members(context, fields), has_names=True))
 
 
 @_command("HKEYS key", "readonly", "All fields of a hash.")
-def hkeys(call: Call, key: bytes) -> Reply:
-    return checked(call, all_members(call, call.collection(key, Hash)))
+def hkeys(context: Context, key: bytes) -> Reply:
+    return checked(context, all_members(context, context.collection(key, Hash)))
 
 
 @_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
-def hvals(call: Call, key: bytes) -> Reply:
-    fields = call.collection(key, Hash)
-    return _values(call, fields, all_members(call, fields), has_names=False)
+def hvals(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return _values(context, fields, all_members(context, fields), has_names=False)
 
 
 @_command(
@@ -290,14 +293,16 @@ def hvals(call: Call, key: bytes) -> Reply:
     "readonly",
     "A random field, or up to `count` distinct ones. With a negative count, fields may repeat.",
 )
-def hrandfield(call: Call, key: bytes, *arguments: bytes) -> Reply:
+def hrandfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if not arguments:
-        return random_member(call, call.collection(key, Hash))
+        return random_member(context, context.collection(key, Hash))
     count, has_values = parse_random_count(arguments, b"WITHVALUES")
-    fields = call.collection(key, Hash)
-    names = checked(call, random_members(call, fields, count))
+    fields = context.collection(key, Hash)
+    names = checked(context, random_members(context, fields, count))
     return (
-        Shaped(Shape.PAIRS, _values(call, fields, names, has_names=True)) if has_values else names
+        Shaped(Shape.PAIRS, _values(context, fields, names, has_names=True))
+        if has_values
+        else names
     )
 
 
@@ -307,5 +312,5 @@ def hrandfield(call: Call, key: bytes, *arguments: bytes) -> Reply:
     "Goes through the fields of a hash and their values, as `SCAN` goes through keys.",
     is_slow=True,
 )
-def hscan(call: Call, key: bytes, *arguments: bytes) -> Reply:
-    return scan_members(call, key, Hash, arguments, lambda value: value)
+def hscan(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return scan_members(context, key, Hash, arguments, lambda value: value)

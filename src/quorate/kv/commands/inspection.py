@@ -17,7 +17,7 @@ from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import ANY
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.help import help_on
 from quorate.kv.table.syntax import parse_integer
@@ -67,14 +67,14 @@ def _encoding(value: Value) -> bytes:
     large = b"skiplist" if isinstance(value, SortedSet) else b"hashtable"
     if not inspected_members(value):
         return large
-    words = value.names()
-    if isinstance(value, Set) and all(map(is_integer, words)):
+    arguments = value.names()
+    if isinstance(value, Set) and all(map(is_integer, arguments)):
         return b"intset"
     if isinstance(value, Hash):
-        words += [value.get(field) or b"" for field in words]
+        arguments += [value.get(field) or b"" for field in arguments]
     elif value.is_hashed:
         return large
-    if max(map(len, words)) > _MAX_LISTPACK_VALUE:
+    if max(map(len, arguments)) > _MAX_LISTPACK_VALUE:
         return large
     return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
 
@@ -102,7 +102,7 @@ def _unknown(command: str, word: bytes) -> CommandError:
     keys="-",
     subcommands={"encoding freq idletime refcount": "readonly generic", "help": "generic"},
 )
-def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
+def object_(context: Context, subcommand: bytes, *keys: bytes) -> Reply:
     name = subcommand.upper()
     if name == b"HELP" and not keys:
         return help_on("OBJECT", _OBJECT_HELP)
@@ -111,11 +111,11 @@ def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
     if len(keys) != 1:
         lower = name.decode().lower()
         raise CommandError(f"wrong number of arguments for 'object|{lower}' command")
-    value = call.database.get(keys[0])
+    value = context.database.get(keys[0])
     if value is None:
         return None
     if name == b"ENCODING":
-        call.spend_from_level_7(_MEMBER_STEPS * inspected_members(value))
+        context.spend_from_level_7(_MEMBER_STEPS * inspected_members(value))
         return _encoding(value)
     if name == b"REFCOUNT":
         return 1
@@ -127,10 +127,10 @@ def object_(call: Call, subcommand: bytes, *keys: bytes) -> Reply:
     "readonly",
     "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up.",
     level=3,
-    keys=lambda words: [(key, ANY) for key in words[2:3]],
+    keys=lambda arguments: [(key, ANY) for key in arguments[2:3]],
     subcommands={"usage": "readonly", "help": ""},
 )
-def memory(call: Call, subcommand: bytes, *arguments: bytes) -> Reply:
+def memory(context: Context, subcommand: bytes, *arguments: bytes) -> Reply:
     name = subcommand.upper()
     if name == b"HELP" and not arguments:
         return help_on("MEMORY", _MEMORY_HELP)
@@ -147,7 +147,7 @@ def memory(call: Call, subcommand: bytes, *arguments: bytes) -> Reply:
         if samples < 0:
             raise CommandError("syntax error")
         samples = min(samples or MAX_SAMPLES, MAX_SAMPLES)
-    if call.level >= COLLECTIONS_LEVEL:
-        return call.database.size_of(key)
-    value = call.database.get(key)
+    if context.level >= COLLECTIONS_LEVEL:
+        return context.database.size_of(key)
+    value = context.database.get(key)
     return None if value is None else _sampled_memory(key, value, samples)

@@ -29,7 +29,7 @@ from quorate.kv.data.ranks import in_order
 from quorate.kv.data.values import String, copy_of, type_of
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import sorted_in_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.glob import glob_steps
 from quorate.kv.table.syntax import parse_integer
@@ -75,28 +75,28 @@ def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
     "How many of the keys exist; one that is named twice counts twice.",
     keys="-",
 )
-def exists(call: Call, *keys: bytes) -> Reply:
-    database = call.database
+def exists(context: Context, *keys: bytes) -> Reply:
+    database = context.database
     if len(keys) == 1:
         return int(database.size_of(keys[0]) is not None)
-    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
     return sum(database.size_of(key) is not None for key in _each(keys))
 
 
 @KEYS.command(
     "DEL key [key ...]", "write", "Removes keys at one instant. Answers how many existed."
 )
-def del_(call: Call, *keys: bytes) -> Reply:
-    database = call.database
-    call.spend_from_level_7(CHANGE_STEPS * len(keys))
+def del_(context: Context, *keys: bytes) -> Reply:
+    database = context.database
+    context.spend_from_level_7(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
         return int(database.delete(keys[0]))
     return sum(map(database.delete, _each(keys)))
 
 
 @KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
-def unlink(call: Call, *keys: bytes) -> Reply:
-    return del_(call, *keys)
+def unlink(context: Context, *keys: bytes) -> Reply:
+    return del_(context, *keys)
 
 
 @KEYS.command(
@@ -106,8 +106,8 @@ def unlink(call: Call, *keys: bytes) -> Reply:
     level=2,
     keys="-",
 )
-def touch(call: Call, *keys: bytes) -> Reply:
-    return exists(call, *keys)
+def touch(context: Context, *keys: bytes) -> Reply:
+    return exists(context, *keys)
 
 
 @KEYS.command(
@@ -117,11 +117,11 @@ def touch(call: Call, *keys: bytes) -> Reply:
     level=2,
     keys="rw w",
 )
-def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
-    if call.database.get(key) is None:
+def rename(context: Context, key: bytes, newkey: bytes) -> Reply:
+    if context.database.get(key) is None:
         raise CommandError("no such key")
     if key != newkey:
-        _rename(call, key, newkey)
+        _rename(context, key, newkey)
     return OK
 
 
@@ -132,25 +132,25 @@ def rename(call: Call, key: bytes, newkey: bytes) -> Reply:
     level=2,
     keys="rw w",
 )
-def renamenx(call: Call, key: bytes, newkey: bytes) -> Reply:
-    if call.database.get(key) is None:
+def renamenx(context: Context, key: bytes, newkey: bytes) -> Reply:
+    if context.database.get(key) is None:
         raise CommandError("no such key")
-    if call.database.get(newkey) is not None:
+    if context.database.get(newkey) is not None:
         return 0
-    _rename(call, key, newkey)
+    _rename(context, key, newkey)
     return 1
 
 
-def _rename(call: Call, key: bytes, newkey: bytes) -> None:
-    call.spend_from_level_7(_RENAME_STEPS)
-    check_replacement(call, newkey, len(newkey) - len(key))
-    call.database.rename(key, newkey)
+def _rename(context: Context, key: bytes, newkey: bytes) -> None:
+    context.spend_from_level_7(_RENAME_STEPS)
+    check_replacement(context, newkey, len(newkey) - len(key))
+    context.database.rename(key, newkey)
 
 
-def _other_database(call: Call, number: int) -> Database:
+def _other_database(context: Context, number: int) -> Database:
     if not 0 <= number < DATABASES:
         raise CommandError("DB index is out of range")
-    return call.keyspace.databases[number]
+    return context.keyspace.databases[number]
 
 
 @KEYS.command(
@@ -162,25 +162,25 @@ def _other_database(call: Call, number: int) -> Database:
     is_slow=True,
     keys="r w",
 )
-def copy(call: Call, source: bytes, destination: bytes) -> Reply:
-    database, options = call.database, call.options
+def copy(context: Context, source: bytes, destination: bytes) -> Reply:
+    database, options = context.database, context.options
     number = options.get("DB")
-    other = _other_database(call, number) if isinstance(number, int) else database
+    other = _other_database(context, number) if isinstance(number, int) else database
     if other is database and source == destination:
         raise CommandError("source and destination objects are the same")
     value = database.get(source)
     if value is None or ("REPLACE" not in options and other.get(destination) is not None):
         return 0
     if isinstance(value, String):
-        call.spend_from_level_7(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
-    elif call.counts_all_work:
-        call.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
+        context.spend_from_level_7(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
+    elif context.counts_all_work:
+        context.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
     elif len(value) > _LEVEL_3_MAX_COPIED:
         raise CommandError(
             f"COPY takes values of up to {_LEVEL_3_MAX_COPIED} members, this has more"
         )
     size = (database.size_of(source) or 0) + len(destination) - len(source)
-    call.check_growth(size - (other.size_of(destination) or 0))
+    context.check_growth(size - (other.size_of(destination) or 0))
     other.set(destination, copy_of(value), database.deadline(source))
     return 1
 
@@ -193,44 +193,44 @@ def copy(call: Call, source: bytes, destination: bytes) -> Reply:
     level=3,
     keys="rw",
 )
-def move(call: Call, key: bytes, db: int) -> Reply:
-    other = _other_database(call, db)
-    if other is call.database:
+def move(context: Context, key: bytes, db: int) -> Reply:
+    other = _other_database(context, db)
+    if other is context.database:
         raise CommandError("source and destination objects are the same")
-    value = call.database.get(key)
+    value = context.database.get(key)
     if value is None or other.get(key) is not None:
         return 0
     copied = len(value) if isinstance(value, String) else 0
-    call.spend_from_level_7(_RENAME_STEPS + copied // COPIED_PER_STEP)
-    call.database.move(key, other)
+    context.spend_from_level_7(_RENAME_STEPS + copied // COPIED_PER_STEP)
+    context.database.move(key, other)
     return 1
 
 
 @KEYS.command("DBSIZE", "readonly fast", "The number of keys in the database.")
-def dbsize(call: Call) -> Reply:
-    return len(call.database)
+def dbsize(context: Context) -> Reply:
+    return len(context.database)
 
 
 @INTERNAL.command("MEMORY", "readonly", "The computed memory of all keys, and its limit.")
-def memory(call: Call) -> Reply:
-    return call.keyspace.size, call.keyspace.max_memory
+def memory(context: Context) -> Reply:
+    return context.keyspace.size, context.keyspace.max_memory
 
 
 @INTERNAL.command(
     "REPLIES key [key ...]", "readonly", "A guess at the bytes that are read of keys."
 )
-def replies(call: Call, *keys: bytes) -> Reply:
+def replies(context: Context, *keys: bytes) -> Reply:
     return sum(
         max(value.content_bytes // len(value), min(value.content_bytes, _USUAL_RANGE_BYTES))
         if isinstance(value, Collection)
         else len(value or b"")
-        for value in map(call.database.get, _each(keys))
+        for value in map(context.database.get, _each(keys))
     )
 
 
 @INTERNAL.command("ELEMENT key", "readonly", "A guess at the bytes of an element that is moved.")
-def element(call: Call, key: bytes) -> Reply:
-    value = call.database.get(key)
+def element(context: Context, key: bytes) -> Reply:
+    value = context.database.get(key)
     if not isinstance(value, List):
         return 0
     first, last = value.end(is_left=True), value.end(is_left=False)
@@ -240,8 +240,8 @@ def element(call: Call, key: bytes) -> Reply:
 @INTERNAL.command(
     "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
 )
-def watch(call: Call, *keys: bytes) -> Reply:
-    index, database = call.keyspace.clock.index, call.database
+def watch(context: Context, *keys: bytes) -> Reply:
+    index, database = context.keyspace.clock.index, context.database
     return [(index, database.size_of(key) is not None) for key in _each(keys)]
 
 
@@ -249,20 +249,23 @@ def watch(call: Call, *keys: bytes) -> Reply:
 @INTERNAL.command(
     "GET key [key ...]", "readonly fast @string", "The index of the last entry, and strings."
 )
-def read(call: Call, *keys: bytes) -> Reply:
-    return [call.keyspace.clock.index, as_reply(call, strings_in(call, keys, is_strict=True))]
+def read(context: Context, *keys: bytes) -> Reply:
+    return [
+        context.keyspace.clock.index,
+        as_reply(context, strings_in(context, keys, is_strict=True)),
+    ]
 
 
 # `QUORATE.TYPE` is allowed by the rules for `TYPE`.
 @INTERNAL.command(
     "TYPE key [key ...]", "readonly fast @keyspace", "The last index, and types.", keys="-"
 )
-def types(call: Call, *keys: bytes) -> Reply:
-    return [call.keyspace.clock.index, [_type(call, key) for key in _each(keys)]]
+def types(context: Context, *keys: bytes) -> Reply:
+    return [context.keyspace.clock.index, [_type(context, key) for key in _each(keys)]]
 
 
-def _type(call: Call, key: bytes) -> str:
-    value = call.database.get(key)
+def _type(context: Context, key: bytes) -> str:
+    value = context.database.get(key)
     return "none" if value is None else type_of(value)
 
 
@@ -273,8 +276,8 @@ def _type(call: Call, key: bytes) -> str:
     level=2,
     keys="-",
 )
-def type_of_key(call: Call, key: bytes) -> Reply:
-    return SimpleString(_type(call, key))
+def type_of_key(context: Context, key: bytes) -> Reply:
+    return SimpleString(_type(context, key))
 
 
 @KEYS.command(
@@ -285,29 +288,29 @@ def type_of_key(call: Call, key: bytes) -> Reply:
     level=2,
     is_slow=True,
 )
-def scan(call: Call, cursor: bytes) -> Reply:
-    start, options = parse_cursor(cursor), call.options
+def scan(context: Context, cursor: bytes) -> Reply:
+    start, options = parse_cursor(cursor), context.options
     count = options.get("COUNT", DEFAULT_COUNT)
     pattern, type_ = options.get("MATCH"), options.get("TYPE")
     assert isinstance(count, int)
-    database = call.database
+    database = context.database
 
     def read_page(first: int, page_names: int) -> tuple[int, list[bytes]]:
-        call.spend_from_level_7(_steps_to_order(database, page_names + BUCKET_KEYS))
+        context.spend_from_level_7(_steps_to_order(database, page_names + BUCKET_KEYS))
         following, keys = database.scan(first, page_names)
-        if call.is_scripted and not call.counts_all_work:
-            call.spend(_SCANNED_STEPS * min(page_names, len(database)))
-            call.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
+        if context.is_scripted and not context.counts_all_work:
+            context.spend(_SCANNED_STEPS * min(page_names, len(database)))
+            context.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
         if isinstance(pattern, bytes):
-            keys = matching(call, pattern, keys)
+            keys = matching(context, pattern, keys)
         if isinstance(type_, bytes):
-            call.spend_from_level_7(UNPACK_STEPS * len(keys))
+            context.spend_from_level_7(UNPACK_STEPS * len(keys))
             wanted = type_[:_LONGEST_TYPE].lower().decode(errors="replace")
-            keys = [key for key in _each(keys) if _type(call, key) == wanted]
+            keys = [key for key in _each(keys) if _type(context, key) == wanted]
         return following, keys
 
     text = pattern if isinstance(pattern, bytes) else b""
-    return scan_pages(call, start, check_count(count), text, read_page)
+    return scan_pages(context, start, check_count(count), text, read_page)
 
 
 def _steps_to_order(database: Database, count: int) -> int:
@@ -323,50 +326,50 @@ def _steps_to_order(database: Database, count: int) -> int:
     level=2,
     is_slow=True,
 )
-def keys(call: Call, pattern: bytes) -> Reply:
-    database, name_filter = call.database, NameFilter(pattern)
-    if len(database) > _LEVEL_2_MAX_KEYS and not call.counts_all_work:
+def keys(context: Context, pattern: bytes) -> Reply:
+    database, name_filter = context.database, NameFilter(pattern)
+    if len(database) > _LEVEL_2_MAX_KEYS and not context.counts_all_work:
         raise _too_large_for_keys()
     stored, size = database.stored
-    call.spend_from_level_7(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
+    context.spend_from_level_7(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
     groups: list[list[bytes]] = []
     for bucket in database.buckets():
         pause_point()
         if candidates := name_filter.candidates(bucket):
             groups.append(database.existing(candidates))
-    if name_filter.rest != b"*" and not call.counts_all_work:
+    if name_filter.rest != b"*" and not context.counts_all_work:
         if sum(map(len, groups)) > _LEVEL_2_MAX_MATCHED:
             raise _too_large_for_keys()
-        if call.is_scripted:
-            call.spend(glob_steps(name_filter.rest, [key for group in groups for key in group]))
-    name_filter.narrow(call, groups)
-    return _ordered(call, groups)
+        if context.is_scripted:
+            context.spend(glob_steps(name_filter.rest, [key for group in groups for key in group]))
+    name_filter.narrow(context, groups)
+    return _ordered(context, groups)
 
 
 def _too_large_for_keys() -> CommandError:
     return CommandError("the database is too large for KEYS: use SCAN")
 
 
-def _ordered(call: Call, groups: list[list[bytes]]) -> list[bytes]:
+def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
     """Returns the keys from some buckets as a reply, in an order that all servers share."""
     count = sum(map(len, groups))
     is_sorted = count <= _MAX_SORTED_KEYS
-    call.spend_from_level_7((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
+    context.spend_from_level_7((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
     found: list[bytes] = []
     size = 0
     for group in groups:
         pause_point()
         size += sum(map(len, group))
-        call.check_reply(size)
+        context.check_reply(size)
         found += group if is_sorted else in_order(group)
         group.clear()
     return sorted_in_parts(found) if is_sorted else found
 
 
 @KEYS.command("RANDOMKEY", "readonly", "A random key, or nil.", level=2)
-def randomkey(call: Call) -> Reply:
-    call.spend_from_level_7(_steps_to_order(call.database, _DRAWN_KEYS))
-    return call.database.random_key(call.random().below)
+def randomkey(context: Context) -> Reply:
+    context.spend_from_level_7(_steps_to_order(context.database, _DRAWN_KEYS))
+    return context.database.random_key(context.random().below)
 
 
 @KEYS.command(
@@ -375,9 +378,9 @@ def randomkey(call: Call) -> Reply:
     "Removes all keys of all databases. Answers OK.",
     level=2,
 )
-def flushall(call: Call) -> Reply:
-    call.spend_from_level_7(3 * _CLEAR_STEPS)
-    call.keyspace.clear()
+def flushall(context: Context) -> Reply:
+    context.spend_from_level_7(3 * _CLEAR_STEPS)
+    context.keyspace.clear()
     return OK
 
 
@@ -387,9 +390,9 @@ def flushall(call: Call) -> Reply:
     "Removes all keys of the database. Answers OK.",
     level=2,
 )
-def flushdb(call: Call) -> Reply:
-    call.spend_from_level_7(_CLEAR_STEPS)
-    call.keyspace.clear(call.database)
+def flushdb(context: Context) -> Reply:
+    context.spend_from_level_7(_CLEAR_STEPS)
+    context.keyspace.clear(context.database)
     return OK
 
 
@@ -399,7 +402,7 @@ def flushdb(call: Call) -> Reply:
     "Lets two databases change their numbers, for all connections at once. Answers OK.",
     level=2,
 )
-def swapdb(call: Call, first: bytes, second: bytes) -> Reply:
+def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
     numbers = []
     for which, word in (("first", first), ("second", second)):
         try:
@@ -408,6 +411,6 @@ def swapdb(call: Call, first: bytes, second: bytes) -> Reply:
             raise CommandError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
         raise CommandError("DB index is out of range")
-    call.spend_from_level_7(_RENAME_STEPS)
-    call.keyspace.swap(*numbers)
+    context.spend_from_level_7(_RENAME_STEPS)
+    context.keyspace.swap(*numbers)
     return OK

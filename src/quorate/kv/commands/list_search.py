@@ -13,7 +13,7 @@ from quorate.kv.data.collection import total_length
 from quorate.kv.data.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
@@ -30,7 +30,7 @@ _REWRITE_STEPS: Final = 1
 
 
 def _find(
-    call: Call, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
+    context: Context, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
 ) -> list[int]:
     """Returns the positions of `count` matches among `within` elements at one end; 0 means all."""
     length = len(elements)
@@ -40,11 +40,11 @@ def _find(
     seen = 0
     while seen < within and len(positions) < count:
         size = min(_FIRST_BLOCK + seen, _LONGEST_BLOCK, within - seen)
-        call.spend(size // _COMPARED_PER_STEP)
+        context.spend(size // _COMPARED_PER_STEP)
         block = [*islice(rest, size)]
         parts: Iterable[Sequence[bytes]] = (block,)
         if len(wanted) >= _SHORT_BYTES:
-            call.spend(min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP)
+            context.spend(min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP)
             parts = string_parts(block)
         before = len(positions)
         for part in parts:
@@ -53,7 +53,7 @@ def _find(
                 offset = part.index(wanted, offset + 1)
                 positions.append(seen + offset if is_left else length - 1 - seen - offset)
             seen += len(part)
-        call.spend(_MATCH_STEPS * (len(positions) - before))
+        context.spend(_MATCH_STEPS * (len(positions) - before))
     return positions
 
 
@@ -62,15 +62,15 @@ def _find(
     "readonly",
     "The index of an element, or nil; with `COUNT` several. A negative rank searches backward.",
 )
-def lpos(call: Call, key: bytes, element: bytes, *options: bytes) -> Reply:
+def lpos(context: Context, key: bytes, element: bytes, *options: bytes) -> Reply:
     rank, count, within = _parse_search(options)
-    elements, skipped = call.collection(key, List), abs(rank) - 1
+    elements, skipped = context.collection(key, List), abs(rank) - 1
     matches = 0 if count == 0 else skipped + (count or 1)
-    positions = _find(call, elements, element, is_left=rank > 0, count=matches, within=within)
+    positions = _find(context, elements, element, is_left=rank > 0, count=matches, within=within)
     del positions[: min(skipped, len(positions))]
     if count is None:
         return positions[0] if positions else None
-    call.spend(REPLY_STEPS * len(positions))
+    context.spend(REPLY_STEPS * len(positions))
     return positions
 
 
@@ -105,20 +105,20 @@ def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
     "write denyoom",
     "Adds an element beside the first `pivot`. Answers the length, or -1 if there is no `pivot`.",
 )
-def linsert(call: Call, key: bytes, side: bytes, pivot: bytes, element: bytes) -> Reply:
+def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: bytes) -> Reply:
     is_before = parse_either(side, b"BEFORE", b"AFTER")
-    elements = call.collection(key, List)
+    elements = context.collection(key, List)
     if not len(elements):
         return 0
-    checked_length(call, [element])
-    found = _find(call, elements, pivot, is_left=True, count=1)
+    checked_length(context, [element])
+    found = _find(context, elements, pivot, is_left=True, count=1)
     if not found:
         return -1
-    check_elements(call, elements, [element])
-    call.spend_from_level_7(REPLACE_STEPS)
-    call.database.prepare_change(key, elements)
+    check_elements(context, elements, [element])
+    context.spend_from_level_7(REPLACE_STEPS)
+    context.database.prepare_change(key, elements)
     elements.replace(found[0], found[0] + 1, [element, pivot] if is_before else [pivot, element])
-    call.database.update(key, elements)
+    context.database.update(key, elements)
     return len(elements)
 
 
@@ -127,25 +127,25 @@ def linsert(call: Call, key: bytes, side: bytes, pivot: bytes, element: bytes) -
     "write",
     "Removes an element `count` times: from the right if negative, all for 0. Answers how often.",
 )
-def lrem(call: Call, key: bytes, count: bytes, element: bytes) -> Reply:
+def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     signed = parse_signed_count(count)
-    elements = call.collection(key, List)
-    found = _find(call, elements, element, is_left=signed >= 0, count=abs(signed))
+    elements = context.collection(key, List)
+    found = _find(context, elements, element, is_left=signed >= 0, count=abs(signed))
     if not found:
         return 0
     removed, start, stop = len(found), min(found[0], found[-1]), max(found[0], found[-1]) + 1
     release(found)
     if removed == len(elements):
-        call.database.delete(key)
+        context.database.delete(key)
         return removed
-    call.spend_from_level_7(REPLACE_STEPS)
-    span = read_range(call, elements, start, stop, _REWRITE_STEPS)
+    context.spend_from_level_7(REPLACE_STEPS)
+    span = read_range(context, elements, start, stop, _REWRITE_STEPS)
     kept: list[bytes] = []
     for part in string_parts(span):
         kept += [each for each in part if each != element]
     release(span)
-    call.database.prepare_change(key, elements)
+    context.database.prepare_change(key, elements)
     elements.replace(start, stop, kept)
-    call.database.update(key, elements)
+    context.database.update(key, elements)
     release(kept)
     return removed

@@ -9,7 +9,7 @@ from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.data.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import (
     index_range,
@@ -33,14 +33,14 @@ _SKIPPED_PER_STEP: Final = 256
 """Elements on the way from the nearer end to a position."""
 
 
-def check_elements(call: Call, elements: List, new: Sequence[bytes]) -> None:
+def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> None:
     """Refuses new elements of a list if one is too long, or if they would not fit."""
-    call.check_growth(elements.size_for(len(new), checked_length(call, new)))
+    context.check_growth(elements.size_for(len(new), checked_length(context, new)))
 
 
-def read_range(call: Call, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
+def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
     """Returns a range. Pays for the way there, and `steps` for each element."""
-    call.spend(_steps_to(elements, start) + steps * (stop - start))
+    context.spend(_steps_to(elements, start) + steps * (stop - start))
     return elements.between(start, stop)
 
 
@@ -56,8 +56,8 @@ def _steps_to(elements: List, position: int) -> int:
     "write denyoom fast",
     "Adds elements at the left end of a list, one after the other. Answers its length.",
 )
-def lpush(call: Call, key: bytes, *new: bytes) -> Reply:
-    return _push(call, key, call.collection(key, List), new, is_left=True)
+def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
+    return _push(context, key, context.collection(key, List), new, is_left=True)
 
 
 @list_command(
@@ -65,36 +65,40 @@ def lpush(call: Call, key: bytes, *new: bytes) -> Reply:
     "write denyoom fast",
     "Adds elements at the right end of a list. Answers its length.",
 )
-def rpush(call: Call, key: bytes, *new: bytes) -> Reply:
-    return _push(call, key, call.collection(key, List), new, is_left=False)
+def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
+    return _push(context, key, context.collection(key, List), new, is_left=False)
 
 
 @list_command(
     "LPUSHX key element [element ...]", "write denyoom fast", "As `LPUSH`, if the list exists."
 )
-def lpushx(call: Call, key: bytes, *new: bytes) -> Reply:
-    elements = call.collection(key, List)
-    return _push(call, key, elements, new, is_left=True) if len(elements) else 0
+def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
+    elements = context.collection(key, List)
+    return _push(context, key, elements, new, is_left=True) if len(elements) else 0
 
 
 @list_command(
     "RPUSHX key element [element ...]", "write denyoom fast", "As `RPUSH`, if the list exists."
 )
-def rpushx(call: Call, key: bytes, *new: bytes) -> Reply:
-    elements = call.collection(key, List)
-    return _push(call, key, elements, new, is_left=False) if len(elements) else 0
+def rpushx(context: Context, key: bytes, *new: bytes) -> Reply:
+    elements = context.collection(key, List)
+    return _push(context, key, elements, new, is_left=False) if len(elements) else 0
 
 
-def _push(call: Call, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool) -> int:
-    check_elements(call, elements, new)
-    call.spend_from_level_7(_COPY_STEPS * len(new))
-    return _add(call, key, elements, new, is_left=is_left)
+def _push(
+    context: Context, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool
+) -> int:
+    check_elements(context, elements, new)
+    context.spend_from_level_7(_COPY_STEPS * len(new))
+    return _add(context, key, elements, new, is_left=is_left)
 
 
-def _add(call: Call, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool) -> int:
-    call.database.prepare_change(key, elements)
+def _add(
+    context: Context, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool
+) -> int:
+    context.database.prepare_change(key, elements)
     elements.push(new, is_left=is_left)
-    call.database.update(key, elements)
+    context.database.update(key, elements)
     return len(elements)
 
 
@@ -107,8 +111,8 @@ def _add(call: Call, key: bytes, elements: List, new: Sequence[bytes], *, is_lef
     "Removes the first element of a list, or several. Answers them, or nil.",
     keys="rw",
 )
-def lpop(call: Call, key: bytes, *count: bytes) -> Reply:
-    return _pop(call, key, count, is_left=True)
+def lpop(context: Context, key: bytes, *count: bytes) -> Reply:
+    return _pop(context, key, count, is_left=True)
 
 
 @list_command(
@@ -117,23 +121,23 @@ def lpop(call: Call, key: bytes, *count: bytes) -> Reply:
     "Removes the last element of a list, or several. Answers them, or nil.",
     keys="rw",
 )
-def rpop(call: Call, key: bytes, *count: bytes) -> Reply:
-    return _pop(call, key, count, is_left=False)
+def rpop(context: Context, key: bytes, *count: bytes) -> Reply:
+    return _pop(context, key, count, is_left=False)
 
 
-def _pop(call: Call, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> Reply:
+def _pop(context: Context, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> Reply:
     if len(count) > 1:
         name = "lpop" if is_left else "rpop"
         raise CommandError(f"wrong number of arguments for '{name}' command")
     if count:
-        popped = _pop_several(call, key, parse_count(count[0]), is_left=is_left)
+        popped = _pop_several(context, key, parse_count(count[0]), is_left=is_left)
         return NULL_ARRAY if popped is None else popped
-    elements = call.collection(key, List)
+    elements = context.collection(key, List)
     if not len(elements):
         return None
     element = elements.end(is_left=is_left)
-    call.check_reply(len(element))
-    _drop(call, key, elements, 1, is_left=is_left)
+    context.check_reply(len(element))
+    _drop(context, key, elements, 1, is_left=is_left)
     return element
 
 
@@ -143,39 +147,39 @@ def _pop(call: Call, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> 
     "Pops from the first of these lists that exists. Answers its key and the elements, or nil.",
     keys=keys_to_pop,
 )
-def lmpop(call: Call, *arguments: bytes) -> Reply:
+def lmpop(context: Context, *arguments: bytes) -> Reply:
     keys, is_left, count = parse_multi_pop(arguments, b"LEFT", b"RIGHT")
     for part in string_parts(keys):
         for key in part:
-            popped = _pop_several(call, key, count, is_left=is_left, other_bytes=len(key))
+            popped = _pop_several(context, key, count, is_left=is_left, other_bytes=len(key))
             if popped is not None:
                 return [key, popped]
     return NULL_ARRAY
 
 
 def _pop_several(
-    call: Call, key: bytes, count: int, *, is_left: bool, other_bytes: int = 0
+    context: Context, key: bytes, count: int, *, is_left: bool, other_bytes: int = 0
 ) -> list[bytes] | None:
     """Returns None if there is no list. `other_bytes` are in the reply beside the elements."""
-    elements = call.collection(key, List)
+    elements = context.collection(key, List)
     if not len(elements):
         return None
     if not count:
         return []
     count = min(count, len(elements))
     start = 0 if is_left else len(elements) - count
-    popped = read_range(call, elements, start, start + count, REPLY_STEPS + _DROP_STEPS)
-    call.check_reply(other_bytes + total_length(popped))
-    _drop(call, key, elements, count, is_left=is_left)
+    popped = read_range(context, elements, start, start + count, REPLY_STEPS + _DROP_STEPS)
+    context.check_reply(other_bytes + total_length(popped))
+    _drop(context, key, elements, count, is_left=is_left)
     if not is_left:
         popped.reverse()
     return popped
 
 
-def _drop(call: Call, key: bytes, elements: List, count: int, *, is_left: bool) -> None:
-    call.database.prepare_change(key, elements)
+def _drop(context: Context, key: bytes, elements: List, count: int, *, is_left: bool) -> None:
+    context.database.prepare_change(key, elements)
     elements.drop(count, is_left=is_left)
-    call.database.update(key, elements)
+    context.database.update(key, elements)
 
 
 @list_command(
@@ -184,111 +188,113 @@ def _drop(call: Call, key: bytes, elements: List, count: int, *, is_left: bool) 
     "Moves an element from one end of a list to one end of a list. Answers it, or nil.",
     keys="rw w",
 )
-def lmove(call: Call, source: bytes, destination: bytes, from_end: bytes, to_end: bytes) -> Reply:
+def lmove(
+    context: Context, source: bytes, destination: bytes, from_end: bytes, to_end: bytes
+) -> Reply:
     is_from_left = parse_either(from_end, b"LEFT", b"RIGHT")
     is_to_left = parse_either(to_end, b"LEFT", b"RIGHT")
-    origin = call.collection(source, List)
+    origin = context.collection(source, List)
     if not len(origin):
         return None
-    target = origin if destination == source else call.collection(destination, List)
+    target = origin if destination == source else context.collection(destination, List)
     element = origin.end(is_left=is_from_left)
-    call.check_reply(len(element))
-    checked_length(call, [element])
+    context.check_reply(len(element))
+    checked_length(context, [element])
     # The push comes first, so that a list of one element that rotates keeps its time to live.
-    _add(call, destination, target, [element], is_left=is_to_left)
-    _drop(call, source, origin, 1, is_left=is_from_left)
+    _add(context, destination, target, [element], is_left=is_to_left)
+    _drop(context, source, origin, 1, is_left=is_from_left)
     return element
 
 
 @list_command(
     "RPOPLPUSH source destination", "write denyoom", "As `LMOVE` with `RIGHT LEFT`.", keys="rw w"
 )
-def rpoplpush(call: Call, source: bytes, destination: bytes) -> Reply:
-    return lmove(call, source, destination, b"RIGHT", b"LEFT")
+def rpoplpush(context: Context, source: bytes, destination: bytes) -> Reply:
+    return lmove(context, source, destination, b"RIGHT", b"LEFT")
 
 
 # ---------------------------------------------------------------------- positions
 
 
 @list_command("LLEN key", "readonly fast", "How many elements a list has.", keys="-")
-def llen(call: Call, key: bytes) -> Reply:
-    return len(call.collection(key, List))
+def llen(context: Context, key: bytes) -> Reply:
+    return len(context.collection(key, List))
 
 
 @list_command(
     "LINDEX key index", "readonly", "The element at an index, or nil. 0 is the first, -1 the last."
 )
-def lindex(call: Call, key: bytes, index: bytes) -> Reply:
-    elements = call.collection(key, List)
-    position = _reach(call, elements, index) if len(elements) else None
+def lindex(context: Context, key: bytes, index: bytes) -> Reply:
+    elements = context.collection(key, List)
+    position = _reach(context, elements, index) if len(elements) else None
     if position is None:
         return None
     element = elements.at(position)
-    call.check_reply(len(element))
+    context.check_reply(len(element))
     return element
 
 
 @list_command("LSET key index element", "write denyoom", "Replaces the element at an index.")
-def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
-    elements = call.collection(key, List)
+def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
+    elements = context.collection(key, List)
     if not len(elements):
         raise CommandError("no such key")
-    position = _reach(call, elements, index)
+    position = _reach(context, elements, index)
     if position is None:
         raise CommandError("index out of range")
-    length = checked_length(call, [element])
-    if not call.keyspace.has_room_for(length):
+    length = checked_length(context, [element])
+    if not context.keyspace.has_room_for(length):
         length -= len(elements.at(position))
-    call.check_growth(length)
-    call.spend_from_level_7(REPLACE_STEPS)
-    call.database.prepare_change(key, elements)
+    context.check_growth(length)
+    context.spend_from_level_7(REPLACE_STEPS)
+    context.database.prepare_change(key, elements)
     elements.replace(position, position + 1, [element])
-    call.database.update(key, elements)
+    context.database.update(key, elements)
     return OK
 
 
-def _reach(call: Call, elements: List, index: bytes) -> int | None:
+def _reach(context: Context, elements: List, index: bytes) -> int | None:
     """Returns the position of an index and pays for the way there; None if it is out of range."""
     position = parse_integer(index)
     if not -len(elements) <= position < len(elements):
         return None
     position %= len(elements)
-    call.spend(_steps_to(elements, position))
+    context.spend(_steps_to(elements, position))
     return position
 
 
 @list_command(
     "LRANGE key start stop", "readonly", "The elements from one index to another, both included."
 )
-def lrange(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
-    elements, start, stop = _range(call, key, first, last)
-    found = read_range(call, elements, start, stop, REPLY_STEPS)
-    if elements.content_bytes > call.max_reply_bytes:
-        call.check_reply(total_length(found))
+def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
+    elements, start, stop = _range(context, key, first, last)
+    found = read_range(context, elements, start, stop, REPLY_STEPS)
+    if elements.content_bytes > context.max_reply_bytes:
+        context.check_reply(total_length(found))
     return found
 
 
 @list_command("LTRIM key start stop", "write", "Keeps only the elements from one index to another.")
-def ltrim(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
-    elements, start, stop = _range(call, key, first, last)
+def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
+    elements, start, stop = _range(context, key, first, last)
     dropped = len(elements) - (stop - start)
     if dropped > stop - start:  # a new list is less work, and the old one is freed in steps
         kept = List()
-        span = read_range(call, elements, start, stop, _COPY_STEPS)
+        span = read_range(context, elements, start, stop, _COPY_STEPS)
         kept.push(span, is_left=False)
         release(span)
-        call.database.update(key, kept)
+        context.database.update(key, kept)
     elif dropped:
-        call.spend(_DROP_STEPS * dropped)
-        call.database.prepare_change(key, elements)
+        context.spend(_DROP_STEPS * dropped)
+        context.database.prepare_change(key, elements)
         elements.drop(dropped - start, is_left=False)
         elements.drop(start, is_left=True)
-        call.database.update(key, elements)
+        context.database.update(key, elements)
     return OK
 
 
-def _range(call: Call, key: bytes, first: bytes, last: bytes) -> tuple[List, int, int]:
+def _range(context: Context, key: bytes, first: bytes, last: bytes) -> tuple[List, int, int]:
     first_index, last_index = parse_integer(first), parse_integer(last)
-    elements = call.collection(key, List)
+    elements = context.collection(key, List)
     start, stop = index_range(first_index, last_index, len(elements))
     return elements, start, stop

@@ -12,7 +12,7 @@ from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.keyed import Keyed, ValueT
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import parse_signed_count, syntax_error
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.slices import PART_ITEMS, in_parts, pause_point
@@ -42,42 +42,42 @@ def lookup_steps(members: list[bytes]) -> int:
     return LOOKUP_STEPS * len(members) + total_length(members) // HASHED_PER_STEP
 
 
-def checked_length(call: Call, strings: Sequence[bytes]) -> int:
+def checked_length(context: Context, strings: Sequence[bytes]) -> int:
     """Returns the length of new members and values together; refuses them if one is too long."""
-    length, limit = total_length(strings), call.keyspace.max_value_bytes
+    length, limit = total_length(strings), context.keyspace.max_value_bytes
     if length > limit and any(max(map(len, part)) > limit for part in in_parts(strings)):
-        raise call.keyspace.too_long()
+        raise context.keyspace.too_long()
     return length
 
 
-def pay_for_changes(call: Call, value: Keyed[ValueT], count: int, length: int) -> None:
+def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: int) -> None:
     """Pays, from level 7 on, for the bytes of members that are added or removed.
 
     Their neighbours count too, which are hashed when their bucket is split.
     """
-    if call.counts_all_work:
+    if context.counts_all_work:
         if value.is_hashed:
             length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
-        call.spend(length // _CHANGED_PER_STEP)
+        context.spend(length // _CHANGED_PER_STEP)
 
 
 def check_additions(
-    call: Call, value: Keyed[ValueT], members: Sequence[bytes], length: int
+    context: Context, value: Keyed[ValueT], members: Sequence[bytes], length: int
 ) -> None:
     """Refuses members with this length together if those that are new would not fit."""
     growth = value.size_for(len(members), length)
-    if not call.keyspace.has_room_for(growth):  # only then is it worth looking for each
+    if not context.keyspace.has_room_for(growth):  # only then is it worth looking for each
         growth = 0
         for part in string_parts(members):
             growth += sum(value.size_for(1, len(each)) for each in part if value.get(each) is None)
-    call.check_growth(growth)
+    context.check_growth(growth)
 
 
-def check_replacement(call: Call, key: bytes, size: int) -> None:
+def check_replacement(context: Context, key: bytes, size: int) -> None:
     """Refuses a value of this size if it would not fit in the place of what a key holds."""
-    if not call.keyspace.has_room_for(size):
-        size -= call.database.size_of(key) or 0
-    call.check_growth(size)
+    if not context.keyspace.has_room_for(size):
+        size -= context.database.size_of(key) or 0
+    context.check_growth(size)
 
 
 def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
@@ -89,13 +89,13 @@ def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
     return False
 
 
-def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
+def all_members(context: Context, value: Keyed[ValueT]) -> list[bytes]:
     """Returns the members in order."""
-    now_ms = call.keyspace.clock.now_ms
-    call.spend(order_steps(value) + REPLY_STEPS * len(value))
+    now_ms = context.keyspace.clock.now_ms
+    context.spend(order_steps(value) + REPLY_STEPS * len(value))
     if not value.expired_at(now_ms):
         return value.names()
-    call.spend(LOOKUP_STEPS * len(value))
+    context.spend(LOOKUP_STEPS * len(value))
     names = value.names()
     alive: list[bytes] = []
     for part in string_parts(names):
@@ -104,10 +104,10 @@ def all_members(call: Call, value: Keyed[ValueT]) -> list[bytes]:
     return alive
 
 
-def checked(call: Call, words: list[bytes]) -> list[bytes]:
+def checked(context: Context, arguments: list[bytes]) -> list[bytes]:
     """Returns the words, or refuses the command if they are too long for a reply."""
-    call.check_reply(total_length(words))
-    return words
+    context.check_reply(total_length(arguments))
+    return arguments
 
 
 def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int, bool]:
@@ -122,40 +122,42 @@ def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int
     return count, True
 
 
-def random_member(call: Call, value: Keyed[ValueT]) -> bytes | None:
+def random_member(context: Context, value: Keyed[ValueT]) -> bytes | None:
     """Returns one member, and checks it as a reply; None if there is none."""
-    members = random_members(call, value, -1)
-    return checked(call, members)[0] if members else None
+    members = random_members(context, value, -1)
+    return checked(context, members)[0] if members else None
 
 
-def random_members(call: Call, value: Keyed[ValueT], count: int) -> list[bytes]:
+def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[bytes]:
     """Returns up to `count` distinct members, or exactly `-count` members that may repeat.
 
     Every choice has the same probability.
     """
-    now_ms, length, wanted = call.keyspace.clock.now_ms, len(value), abs(count)
+    now_ms, length, wanted = context.keyspace.clock.now_ms, len(value), abs(count)
     expired = value.expired_at(now_ms)
     if not count or length == expired:
         return []
     if count >= length - expired:
-        return all_members(call, value)
-    call.spend((_DRAW_STEPS + REPLY_STEPS) * wanted)
-    if call.counts_all_work:
-        call.check_reply(_REPEATED_BYTES * (wanted - length))
+        return all_members(context, value)
+    context.spend((_DRAW_STEPS + REPLY_STEPS) * wanted)
+    if context.counts_all_work:
+        context.check_reply(_REPEATED_BYTES * (wanted - length))
     draws = wanted * length // (length - expired)  # on average, with those of expired fields
     if draws * _RANK_STEPS >= length:
-        return _drawn_from(call, all_members(call, value), wanted, are_distinct=count > 0)
+        return _drawn_from(context, all_members(context, value), wanted, are_distinct=count > 0)
     # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
-    if call.counts_all_work:
+    if context.counts_all_work:
         sorting //= _DRAWS_PER_SORT
-    call.spend(_RANK_STEPS * draws + sorting)
-    return _drawn_by_rank(call, value, wanted, are_distinct=count > 0)
+    context.spend(_RANK_STEPS * draws + sorting)
+    return _drawn_by_rank(context, value, wanted, are_distinct=count > 0)
 
 
-def _drawn_from(call: Call, members: list[bytes], count: int, *, are_distinct: bool) -> list[bytes]:
+def _drawn_from(
+    context: Context, members: list[bytes], count: int, *, are_distinct: bool
+) -> list[bytes]:
     """Uses up the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
-    random = call.random()
+    random = context.random()
     chosen: list[bytes] = []
     for drawn in range(1, count + 1):
         place = random.below(len(members))
@@ -170,10 +172,10 @@ def _drawn_from(call: Call, members: list[bytes], count: int, *, are_distinct: b
 
 
 def _drawn_by_rank(
-    call: Call, value: Keyed[ValueT], count: int, *, are_distinct: bool
+    context: Context, value: Keyed[ValueT], count: int, *, are_distinct: bool
 ) -> list[bytes]:
     """As `_drawn_from`, without a list of all: `moved` has the places that the shuffle changed."""
-    random, limit, now_ms = call.random(), len(value), call.keyspace.clock.now_ms
+    random, limit, now_ms = context.random(), len(value), context.keyspace.clock.now_ms
     has_expired = value.expired_at(now_ms) > 0
     moved: dict[int, int] = {}
     chosen: list[bytes] = []

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from functools import partial
 
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.glob import glob_matches, retried_part, steps_to_match
 from quorate.kv.table.key_patterns import Matcher, compile_pattern
 from quorate.slices import pause_point
@@ -49,11 +49,11 @@ class NameFilter:
             self._long_size += sum(n for n in map(len, found) if weight * n > _LOAD_PER_PAUSE)
         return found
 
-    def narrow(self, call: Call, groups: list[list[bytes]]) -> None:
+    def narrow(self, context: Context, groups: list[list[bytes]]) -> None:
         """Removes the candidates that the pattern does not describe. Pays from level 7 on."""
         if self.rest == b"*":
             return
-        compiled = self._pay(call) if call.counts_all_work else None
+        compiled = self._pay(context) if context.counts_all_work else None
         by_bytes = partial(glob_matches, self.rest)
         skipped, weight = len(self._start), self._weight
         for group in groups:
@@ -72,7 +72,7 @@ class NameFilter:
                 if (compiled if compiled and is_short else by_bytes)(name[skipped:]):
                     group.append(name)
 
-    def _pay(self, call: Call) -> Matcher | None:
+    def _pay(self, context: Context) -> Matcher | None:
         """Pays for the cheaper way. Returns the regular expression if that is the one."""
         rest = self.rest
         plain_steps = _GLOB_FACTOR * steps_to_match(rest, self._count, self._size)
@@ -84,9 +84,9 @@ class NameFilter:
                 + _GLOB_FACTOR * steps_to_match(rest, 0, self._long_size)
             )
             if steps < plain_steps:
-                call.spend(steps)
+                context.spend(steps)
                 return compile_pattern(rest)
-        call.spend(plain_steps)
+        context.spend(plain_steps)
         return None
 
 

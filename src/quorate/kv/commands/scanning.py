@@ -13,7 +13,7 @@ from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.keyed import Keyed, ValueT
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.glob import glob_steps, retried_part
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
@@ -50,39 +50,43 @@ def check_count(count: int) -> int:
     return count
 
 
-def scan_pages(call: Call, cursor: int, count: int, pattern: bytes, read_page: ReadPage) -> Reply:
+def scan_pages(
+    context: Context, cursor: int, count: int, pattern: bytes, read_page: ReadPage
+) -> Reply:
     """Looks at about `count` names; at fewer if they are long, or the work or reply would fail."""
-    if len(pattern) > _LEVEL_2_MAX_PATTERN_BYTES and not call.counts_all_work:
+    if len(pattern) > _LEVEL_2_MAX_PATTERN_BYTES and not context.counts_all_work:
         raise CommandError(
             f"pattern exceeds maximum allowed size ({_LEVEL_2_MAX_PATTERN_BYTES} bytes)"
         )
     page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
-    last_step = (call.steps + call.max_steps) // 2  # the other half is for one page and the reply
+    last_step = (
+        context.steps + context.max_steps
+    ) // 2  # the other half is for one page and the reply
     cursor, found = read_page(cursor, min(count, page_names))
     size = sum(map(len, found))
-    while call.counts_all_work and cursor and count > page_names and call.steps < last_step:
+    while context.counts_all_work and cursor and count > page_names and context.steps < last_step:
         count -= page_names
         following, more = read_page(cursor, min(count, page_names))
         size += sum(map(len, more))
-        if size > call.max_reply_bytes // 2:
+        if size > context.max_reply_bytes // 2:
             break
         cursor = following
         found += more
     return [b"%d" % cursor, found]
 
 
-def matching(call: Call, pattern: bytes, names: list[bytes]) -> list[bytes]:
+def matching(context: Context, pattern: bytes, names: list[bytes]) -> list[bytes]:
     """Returns those names of a page that a pattern describes. Pays from level 7 on."""
     if pattern == b"*":
         return names
     name_filter = NameFilter(pattern)
     groups = [name_filter.candidates(part) for part in in_parts(names, _NAMES_PER_PAUSE)]
-    name_filter.narrow(call, groups)
+    name_filter.narrow(context, groups)
     return [name for group in groups for name in group]
 
 
 def scan_members(
-    call: Call,
+    context: Context,
     key: bytes,
     kind: type[Keyed[ValueT]],
     arguments: tuple[bytes, ...],
@@ -91,45 +95,45 @@ def scan_members(
     """Executes a scan of a collection.
 
     Args:
-        call: of the command.
+        context: of the command.
         key: of the collection.
         kind: of the collection.
         arguments: the cursor and the options.
         as_text: formats the value that follows each member; None for no values.
     """
     cursor = parse_cursor(arguments[0])
-    collection = call.collection(key, kind)
+    collection = context.collection(key, kind)
     if not len(collection):
         return [b"0", []]
     count, pattern, has_values = _parse_options(arguments[1:], is_hash=isinstance(collection, Hash))
-    retried, now_ms = len(retried_part(pattern)), call.keyspace.clock.now_ms
+    retried, now_ms = len(retried_part(pattern)), context.keyspace.clock.now_ms
 
     def read_page(start: int, page_names: int) -> tuple[int, list[bytes]]:
-        weight = 1 if call.counts_all_work else max(1, retried)
-        following, members = next_page(call, collection, start, page_names, weight)
-        if call.counts_all_work:
-            call.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
-        elif call.is_scripted:
-            call.spend(glob_steps(pattern, members))
+        weight = 1 if context.counts_all_work else max(1, retried)
+        following, members = next_page(context, collection, start, page_names, weight)
+        if context.counts_all_work:
+            context.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
+        elif context.is_scripted:
+            context.spend(glob_steps(pattern, members))
         else:
             compared = len(pattern) * len(members) + retried * sum(map(len, members))
-            call.spend(compared // _COMPARED_PER_STEP)
+            context.spend(compared // _COMPARED_PER_STEP)
         found: list[bytes] = []
-        for member in matching(call, pattern, members):
+        for member in matching(context, pattern, members):
             value = collection.value_at(member, now_ms)
             if value is not None:
                 found.append(member)
                 if as_text is not None and has_values:
                     found.append(as_text(value))
-        return following, checked(call, found) if start == cursor else found
+        return following, checked(context, found) if start == cursor else found
 
-    return scan_pages(call, cursor, count, pattern, read_page)
+    return scan_pages(context, cursor, count, pattern, read_page)
 
 
-def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, bytes, bool]:
+def _parse_options(arguments: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, bytes, bool]:
     """Returns the count, the pattern, and whether values are wanted."""
     count, pattern, has_values = DEFAULT_COUNT, b"*", True
-    rest = iter(words)
+    rest = iter(arguments)
     for word in rest:
         pause_point()
         option = word.upper()
@@ -149,12 +153,12 @@ def _parse_options(words: tuple[bytes, ...], *, is_hash: bool) -> tuple[int, byt
 
 
 def next_page(
-    call: Call, collection: Keyed[ValueT], cursor: int, count: int, weight: int = 1
+    context: Context, collection: Keyed[ValueT], cursor: int, count: int, weight: int = 1
 ) -> tuple[int, list[bytes]]:
     """Returns the next cursor and about `count` members; each of their bytes has this weight."""
     members, length, name_bytes = collection.members, len(collection), collection.name_bytes
     hashed = min(count + BUCKET_KEYS, length)
-    call.spend(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
+    context.spend(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
     if not isinstance(members, HashedDict):
         if max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
             return 0, collection.names()  # at once, as Redis returns a small collection

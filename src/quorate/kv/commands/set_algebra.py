@@ -19,7 +19,7 @@ from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.set_value import Set, in_reply_order
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_to_read, parse_at_least, parse_numkeys, syntax_error
 from quorate.protocol.replies import Reply, Shape, Shaped
@@ -35,13 +35,13 @@ _FIRST_PAGE: Final = 128
 _FEW_SETS: Final = 4
 
 
-def _sets(call: Call, keys: tuple[bytes, ...], destination: bytes | None = None) -> Inputs:
-    call.spend(KEY_STEPS * len(keys))
-    return Inputs(call, keys, destination, may_be_sorted=False)
+def _sets(context: Context, keys: tuple[bytes, ...], destination: bytes | None = None) -> Inputs:
+    context.spend(KEY_STEPS * len(keys))
+    return Inputs(context, keys, destination, may_be_sorted=False)
 
 
-def _members(call: Call, value: Keyed[Any]) -> list[bytes]:
-    call.spend(order_steps(value))
+def _members(context: Context, value: Keyed[Any]) -> list[bytes]:
+    context.spend(order_steps(value))
     return value.names()
 
 
@@ -54,32 +54,34 @@ def _those_in(value: Keyed[Any], members: list[bytes]) -> list[bytes]:
     return found
 
 
-def _in_all(call: Call, members: list[bytes], sets: Inputs, numbers: list[int]) -> list[bytes]:
+def _in_all(
+    context: Context, members: list[bytes], sets: Inputs, numbers: list[int]
+) -> list[bytes]:
     """Returns those members of the first of these sets that each of the others has."""
     for position in range(1, len(numbers)):
         if not members:
             break
         number = numbers[position]
         value = sets.at(number)
-        if not call.counts_all_work or sets.keys[number] != sets.keys[numbers[0]]:
-            call.spend(lookup_steps(members))
+        if not context.counts_all_work or sets.keys[number] != sets.keys[numbers[0]]:
+            context.spend(lookup_steps(members))
             members = _those_in(value, members)
     return members
 
 
-def _intersection(call: Call, sets: Inputs) -> list[bytes]:
+def _intersection(context: Context, sets: Inputs) -> list[bytes]:
     numbers = sets.smallest_first()
-    return _in_all(call, _members(call, sets.at(numbers[0])), sets, numbers)
+    return _in_all(context, _members(context, sets.at(numbers[0])), sets, numbers)
 
 
-def _union(call: Call, sets: Inputs) -> list[bytes]:
+def _union(context: Context, sets: Inputs) -> list[bytes]:
     steps = count = 0
     for number in range(len(sets.keys)):
         value = sets.at(number)
         steps += order_steps(value) + len(value)
         count += len(value)
-    call.spend(steps)
-    call.spend_from_level_7(_SEEN_STEPS * count)
+    context.spend(steps)
+    context.spend_from_level_7(_SEEN_STEPS * count)
     seen = Set()
     members: list[bytes] = []
     try:
@@ -97,28 +99,28 @@ def _union(call: Call, sets: Inputs) -> list[bytes]:
     return members
 
 
-def _difference(call: Call, sets: Inputs) -> list[bytes]:
+def _difference(context: Context, sets: Inputs) -> list[bytes]:
     first = sets.at(0)
-    call.spend(len(first))
-    call.spend_from_level_7(_SEEN_STEPS * len(first))
-    members = _members(call, first)
+    context.spend(len(first))
+    context.spend_from_level_7(_SEEN_STEPS * len(first))
+    members = _members(context, first)
     left = first.copy()
     assert isinstance(left, Set)
     try:
-        _subtract(call, left, sets)
+        _subtract(context, left, sets)
         return _those_in(left, members)
     finally:
         left.release()  # an error would drop both without a pause
         release(members)
 
 
-def _subtract(call: Call, left: Set, sets: Inputs) -> None:
+def _subtract(context: Context, left: Set, sets: Inputs) -> None:
     for number in range(1, len(sets.keys)):  # each costs as much as the smaller side
         other = sets.at(number)
         if len(other) < len(left):
-            doomed = _members(call, other)
+            doomed = _members(context, other)
         else:
-            call.spend(LOOKUP_STEPS * len(left) + left.name_bytes // HASHED_PER_STEP)
+            context.spend(LOOKUP_STEPS * len(left) + left.name_bytes // HASHED_PER_STEP)
             doomed = [member for piece in left.pieces() for member in piece if other.get(member)]
         for part in string_parts(doomed):
             for member in part:
@@ -126,29 +128,29 @@ def _subtract(call: Call, left: Set, sets: Inputs) -> None:
         release(doomed)
 
 
-def _reply(call: Call, members: list[bytes]) -> Reply:
-    call.spend(REPLY_STEPS * len(members))
-    return Shaped(Shape.SET, in_reply_order(checked(call, members)))
+def _reply(context: Context, members: list[bytes]) -> Reply:
+    context.spend(REPLY_STEPS * len(members))
+    return Shaped(Shape.SET, in_reply_order(checked(context, members)))
 
 
-def _store(call: Call, key: bytes, members: list[bytes]) -> int:
+def _store(context: Context, key: bytes, members: list[bytes]) -> int:
     value, count, length = Set(), len(members), total_length(members)
-    call.spend(_STORE_STEPS * count + length // HASHED_PER_STEP)
-    check_replacement(call, key, value.size_for(count, length))
+    context.spend(_STORE_STEPS * count + length // HASHED_PER_STEP)
+    check_replacement(context, key, value.size_for(count, length))
     if members:
         for part in string_parts(members):
             for member in part:
                 value.add(member)
         release(members)
-        call.database.set(key, value)
-    elif call.database.get(key) is not None:
-        call.database.delete(key)
+        context.database.set(key, value)
+    elif context.database.get(key) is not None:
+        context.database.delete(key)
     return count
 
 
 @_command("SINTER key [key ...]", "readonly", "The members that all of the sets have.")
-def sinter(call: Call, *keys: bytes) -> Reply:
-    return _reply(call, _intersection(call, _sets(call, keys)))
+def sinter(context: Context, *keys: bytes) -> Reply:
+    return _reply(context, _intersection(context, _sets(context, keys)))
 
 
 @_command(
@@ -157,13 +159,13 @@ def sinter(call: Call, *keys: bytes) -> Reply:
     "Replaces a key with the result of `SINTER`. Answers its number of members.",
     keys="w r",
 )
-def sinterstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
-    return _store(call, destination, _intersection(call, _sets(call, keys, destination)))
+def sinterstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
+    return _store(context, destination, _intersection(context, _sets(context, keys, destination)))
 
 
 @_command("SUNION key [key ...]", "readonly", "The members that any of the sets has.")
-def sunion(call: Call, *keys: bytes) -> Reply:
-    return _reply(call, _union(call, _sets(call, keys)))
+def sunion(context: Context, *keys: bytes) -> Reply:
+    return _reply(context, _union(context, _sets(context, keys)))
 
 
 @_command(
@@ -172,15 +174,15 @@ def sunion(call: Call, *keys: bytes) -> Reply:
     "Replaces a key with the result of `SUNION`. Answers its number of members.",
     keys="w r",
 )
-def sunionstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
-    return _store(call, destination, _union(call, _sets(call, keys, destination)))
+def sunionstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
+    return _store(context, destination, _union(context, _sets(context, keys, destination)))
 
 
 @_command(
     "SDIFF key [key ...]", "readonly", "The members of the first set that none of the others has."
 )
-def sdiff(call: Call, *keys: bytes) -> Reply:
-    return _reply(call, _difference(call, _sets(call, keys)))
+def sdiff(context: Context, *keys: bytes) -> Reply:
+    return _reply(context, _difference(context, _sets(context, keys)))
 
 
 @_command(
@@ -189,8 +191,8 @@ def sdiff(call: Call, *keys: bytes) -> Reply:
     "Replaces a key with the result of `SDIFF`. Answers its number of members.",
     keys="w r",
 )
-def sdiffstore(call: Call, destination: bytes, *keys: bytes) -> Reply:
-    return _store(call, destination, _difference(call, _sets(call, keys, destination)))
+def sdiffstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
+    return _store(context, destination, _difference(context, _sets(context, keys, destination)))
 
 
 def _parse_limit(options: tuple[bytes, ...]) -> int:
@@ -210,23 +212,23 @@ def _parse_limit(options: tuple[bytes, ...]) -> int:
     "How many members all of the sets have; at most `limit`, unless that is 0.",
     keys=keys_to_read,
 )
-def sintercard(call: Call, numkeys: bytes, *words: bytes) -> Reply:
+def sintercard(context: Context, numkeys: bytes, *arguments: bytes) -> Reply:
     count = parse_numkeys(numkeys)
-    if count > len(words):
+    if count > len(arguments):
         raise CommandError("Number of keys can't be greater than number of args")
-    limit = _parse_limit(words[count:])
-    sets = _sets(call, words[:count])
+    limit = _parse_limit(arguments[count:])
+    sets = _sets(context, arguments[:count])
     numbers = sets.smallest_first()
     smallest = sets.at(numbers[0])
     if not 0 < limit < len(smallest):
-        members = _in_all(call, _members(call, smallest), sets, numbers)
+        members = _in_all(context, _members(context, smallest), sets, numbers)
         found = len(members)
         release(members)
         return found
     cursor, found, seen = 0, 0, 0
     while True:  # in growing pages, to stop soon after the limit
-        cursor, members = next_page(call, smallest, cursor, _FIRST_PAGE + seen // 4)
+        cursor, members = next_page(context, smallest, cursor, _FIRST_PAGE + seen // 4)
         seen += len(members)
-        found += len(_in_all(call, members, sets, numbers))
+        found += len(_in_all(context, members, sets, numbers))
         if found >= limit or not cursor:
             return min(found, limit)

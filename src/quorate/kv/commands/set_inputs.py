@@ -8,7 +8,7 @@ from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
 from quorate.kv.parts import sorted_in_parts, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.slices import pause_point
 
 KEY_STEPS: Final = 30
@@ -22,7 +22,7 @@ class Inputs:
     """Sets by their number among the keys. A key that does not exist holds an empty one.
 
     Args:
-        call: of the command, which has paid `KEY_STEPS` for each key.
+        context: of the command, which has paid `KEY_STEPS` for each key.
         keys: of the sets.
         may_be_sorted: whether sorted sets are accepted too.
         destination: the key for the result; None if the result is the reply.
@@ -32,10 +32,15 @@ class Inputs:
     """
 
     def __init__(
-        self, call: Call, keys: tuple[bytes, ...], destination: bytes | None, *, may_be_sorted: bool
+        self,
+        context: Context,
+        keys: tuple[bytes, ...],
+        destination: bytes | None,
+        *,
+        may_be_sorted: bool,
     ) -> None:
         self.keys = keys
-        self._call = call
+        self._context = context
         self._destination = destination
         self._may_be_sorted = may_be_sorted
         self._values: list[Keyed[Any] | None] = []
@@ -49,7 +54,7 @@ class Inputs:
                 self._lengths.append(len(value))
 
     def _find(self, key: bytes) -> Keyed[Any]:
-        value = self._call.database.get(key)
+        value = self._context.database.get(key)
         if value is None:
             return Set()
         if isinstance(value, Set) or (self._may_be_sorted and isinstance(value, SortedSet)):
@@ -63,7 +68,7 @@ class Inputs:
         value = self._values[number]
         if value is not None:
             return value
-        self._call.spend_from_level_7(KEY_STEPS)
+        self._context.spend_from_level_7(KEY_STEPS)
         return self._find(self.keys[number])
 
     def smallest_first(self) -> list[int]:
@@ -72,13 +77,13 @@ class Inputs:
 
     def count_taken(self, value: Keyed[Any], count: int) -> None:
         """Refuses a union if the members that it takes from packed sets need too much memory."""
-        call = self._call
-        if not value.is_small or not call.counts_all_work:
+        context = self._context
+        if not value.is_small or not context.counts_all_work:
             return
         self._unpacked_bytes += count * value.member_bytes
         if self._unpacked_bytes < _UNCHECKED_BYTES:
             return
         if self._destination is None:
-            call.check_reply(self._unpacked_bytes)
+            context.check_reply(self._unpacked_bytes)
         else:
-            check_replacement(call, self._destination, self._unpacked_bytes)
+            check_replacement(context, self._destination, self._unpacked_bytes)

@@ -21,7 +21,7 @@ from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, sorted_in_parts
 from quorate.kv.string_parts import copy_string, frozen
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.doubles import parse_double
@@ -69,8 +69,8 @@ _Copies = dict[tuple[bytes, bytes], bytes]
     f"write denyoom {_FLAGS}",
     "Sorts the members of a list, set or sorted set. Answers them, or stores them as a list.",
 )
-def sort(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _sort(call, key, SortOptions(words, may_store=True))
+def sort(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _sort(context, key, SortOptions(arguments, may_store=True))
 
 
 @_command(
@@ -79,39 +79,41 @@ def sort(call: Call, key: bytes, *words: bytes) -> Reply:
     "As `SORT` without `STORE`. It is a read, so only one node does the work.",
     is_slow=True,
 )
-def sort_ro(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _sort(call, key, SortOptions(words, may_store=False))
+def sort_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _sort(context, key, SortOptions(arguments, may_store=False))
 
 
-def _sort(call: Call, key: bytes, options: SortOptions) -> Reply:
-    members, patterns = _select(call, key, options), options.gets or [b"#"]
-    call.spend(REPLY_STEPS * len(members) * len(patterns))
-    call.spend_from_level_7((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
-    if call.counts_all_work:
-        _check_places(call, len(members) * (len(patterns) - 1), options.destination)
-    results, size = _results(call, members, patterns)
+def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
+    members, patterns = _select(context, key, options), options.gets or [b"#"]
+    context.spend(REPLY_STEPS * len(members) * len(patterns))
+    context.spend_from_level_7(
+        (_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns)
+    )
+    if context.counts_all_work:
+        _check_places(context, len(members) * (len(patterns) - 1), options.destination)
+    results, size = _results(context, members, patterns)
     release(members)
     if options.destination is None:
-        call.check_reply(size)
+        context.check_reply(size)
         return results
-    call.spend(size // _COPIED_BYTES_PER_STEP)
+    context.spend(size // _COPIED_BYTES_PER_STEP)
     if results:
-        _store(call, options.destination, results, size)
-    elif call.database.get(options.destination) is not None:
-        call.database.delete(options.destination)
+        _store(context, options.destination, results, size)
+    elif context.database.get(options.destination) is not None:
+        context.database.delete(options.destination)
     return len(results)
 
 
-def _check_places(call: Call, count: int, destination: bytes | None) -> None:
+def _check_places(context: Context, count: int, destination: bytes | None) -> None:
     """Refuses too many results beyond one for each member, before they take up memory."""
     if destination is None:
-        call.check_reply(_PLACE_BYTES * count)
+        context.check_reply(_PLACE_BYTES * count)
     else:
-        check_replacement(call, destination, List.member_bytes * count)
+        check_replacement(context, destination, List.member_bytes * count)
 
 
 def _results(
-    call: Call, members: list[bytes], patterns: list[bytes]
+    context: Context, members: list[bytes], patterns: list[bytes]
 ) -> tuple[list[bytes | None], int]:
     """Returns what each pattern names for each member, and the length of all that."""
     width, size = len(patterns), 0
@@ -122,7 +124,7 @@ def _results(
     for number, pattern in enumerate(patterns):
         pause_point()
         position = number
-        for part in in_parts(_look_up(call, pattern, members, copies)):
+        for part in in_parts(_look_up(context, pattern, members, copies)):
             for result in part:
                 results[position] = result
                 position += width
@@ -130,10 +132,10 @@ def _results(
     return results, size
 
 
-def _store(call: Call, destination: bytes, results: list[bytes | None], size: int) -> None:
-    call.spend_from_level_7(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
+def _store(context: Context, destination: bytes, results: list[bytes | None], size: int) -> None:
+    context.spend_from_level_7(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
     needed = KEY_BYTES + len(destination) + List.member_bytes * len(results) + size
-    check_replacement(call, destination, needed)
+    check_replacement(context, destination, needed)
     stored, copied = List(), 0
     for part in in_parts(results):
         elements: list[bytes] = []
@@ -145,12 +147,12 @@ def _store(call: Call, destination: bytes, results: list[bytes | None], size: in
                 copied = 0
                 pause_point()
         stored.push(elements, is_left=False)
-    call.database.set(destination, stored)
+    context.database.set(destination, stored)
 
 
-def _select(call: Call, key: bytes, options: SortOptions) -> list[bytes]:
+def _select(context: Context, key: bytes, options: SortOptions) -> list[bytes]:
     """Returns the members within `LIMIT`, in order."""
-    value = call.database.get(key)
+    value = context.database.get(key)
     if value is None:
         return []
     if not isinstance(value, (List, Set, SortedSet)):
@@ -158,13 +160,13 @@ def _select(call: Call, key: bytes, options: SortOptions) -> list[bytes]:
     length = len(value)
     start, stop = options.limits(length)
     if not options.is_unsorted:
-        return _within(_ordered(call, _load(call, value, 0, length), options), start, stop)
+        return _within(_ordered(context, _load(context, value, 0, length), options), start, stop)
     if isinstance(value, Set) and options.destination is not None:  # sorted, as in Redis
-        members = _load(call, value, 0, length)
-        return _within(_by_bytes(call, members, options), start, stop)
+        members = _load(context, value, 0, length)
+        return _within(_by_bytes(context, members, options), start, stop)
     if options.is_descending and not isinstance(value, Set):
-        return _load(call, value, length - stop, length - start)[::-1]
-    return _load(call, value, start, stop)
+        return _load(context, value, length - stop, length - start)[::-1]
+    return _load(context, value, start, stop)
 
 
 def _within(members: list[bytes], start: int, stop: int) -> list[bytes]:
@@ -178,45 +180,45 @@ def _within(members: list[bytes], start: int, stop: int) -> list[bytes]:
     return chosen
 
 
-def _load(call: Call, value: List | Set | SortedSet, start: int, stop: int) -> list[bytes]:
+def _load(context: Context, value: List | Set | SortedSet, start: int, stop: int) -> list[bytes]:
     """Returns a range of members in the order of their collection."""
     if isinstance(value, List):
-        return read_range(call, value, start, stop, _LOAD_STEPS)
+        return read_range(context, value, start, stop, _LOAD_STEPS)
     if isinstance(value, Set):
-        return _within(all_members(call, value), start, stop)
-    return members_of(read_entries(call, value, start, stop, _LOAD_STEPS))
+        return _within(all_members(context, value), start, stop)
+    return members_of(read_entries(context, value, start, stop, _LOAD_STEPS))
 
 
-def _length_of(words: Sequence[bytes | None]) -> int:
+def _length_of(arguments: Sequence[bytes | None]) -> int:
     length = 0
-    for part in in_parts(words):
+    for part in in_parts(arguments):
         for word in part:
             length += 0 if word is None else len(word)
     return length
 
 
-def _ordered(call: Call, members: list[bytes], options: SortOptions) -> list[bytes]:
+def _ordered(context: Context, members: list[bytes], options: SortOptions) -> list[bytes]:
     if options.is_alpha and options.by is not None:
-        return _by_texts(call, members, _look_up(call, options.by, members, {}), options)
-    members = _by_bytes(call, members, options)  # this decides between equal numbers
+        return _by_texts(context, members, _look_up(context, options.by, members, {}), options)
+    members = _by_bytes(context, members, options)  # this decides between equal numbers
     if options.is_alpha:
         return members
-    texts = _look_up(call, options.by or b"#", members, {})
-    call.spend(_NUMBER_STEPS * len(texts) + _length_of(texts) // _DIGITS_PER_STEP)
-    call.spend_from_level_7(_FURTHER_SORT_STEPS * len(texts))
+    texts = _look_up(context, options.by or b"#", members, {})
+    context.spend(_NUMBER_STEPS * len(texts) + _length_of(texts) // _DIGITS_PER_STEP)
+    context.spend_from_level_7(_FURTHER_SORT_STEPS * len(texts))
     numbers: list[float] = []
     for part in in_parts(texts, _PART_MEMBERS):
         numbers += [_number(text or b"") for text in part]
     return _by_weights(members, numbers, options)
 
 
-def _pay_for_comparing(call: Call, count: int, size: int) -> None:
-    call.spend(_SORT_STEPS * count + size * count.bit_length() // _COMPARED_BYTES_PER_STEP)
-    call.spend_from_level_7(_FURTHER_SORT_STEPS * count)
+def _pay_for_comparing(context: Context, count: int, size: int) -> None:
+    context.spend(_SORT_STEPS * count + size * count.bit_length() // _COMPARED_BYTES_PER_STEP)
+    context.spend_from_level_7(_FURTHER_SORT_STEPS * count)
 
 
-def _by_bytes(call: Call, members: list[bytes], options: SortOptions) -> list[bytes]:
-    _pay_for_comparing(call, len(members), _length_of(members))
+def _by_bytes(context: Context, members: list[bytes], options: SortOptions) -> list[bytes]:
+    _pay_for_comparing(context, len(members), _length_of(members))
     ordered = sorted_in_parts(members)
     release(members)
     if options.is_descending:
@@ -225,7 +227,7 @@ def _by_bytes(call: Call, members: list[bytes], options: SortOptions) -> list[by
 
 
 def _by_texts(
-    call: Call, members: list[bytes], texts: Sequence[bytes | None], options: SortOptions
+    context: Context, members: list[bytes], texts: Sequence[bytes | None], options: SortOptions
 ) -> list[bytes]:
     """A missing text comes before an empty one."""
     without: list[bytes] = []
@@ -239,7 +241,7 @@ def _by_texts(
             else:
                 others.append(members[position])
                 weights.append(text)
-    _pay_for_comparing(call, len(members), _length_of(weights) + len(weights))
+    _pay_for_comparing(context, len(members), _length_of(weights) + len(weights))
     others = _by_weights(others, weights, options)
     return others + without if options.is_descending else without + others
 
@@ -275,7 +277,7 @@ def _number(text: bytes) -> float:
 
 
 def _look_up(
-    call: Call, pattern: bytes, members: list[bytes], copies: _Copies
+    context: Context, pattern: bytes, members: list[bytes], copies: _Copies
 ) -> Sequence[bytes | None]:
     """Returns for each member what `#`, `key:*` or `key:*->field` names, or None."""
     if pattern == b"#":
@@ -286,30 +288,30 @@ def _look_up(
     suffix, _, field = rest.partition(b"->")
     suffix = suffix if field else rest
     name_bytes = _length_of(members) + len(pattern) * len(members)
-    call.spend(_LOOKUP_STEPS * len(members) + name_bytes // _COPIED_BYTES_PER_STEP)
-    call.spend_from_level_7(_FURTHER_LOOKUP_STEPS * len(members) + name_bytes // COPIED_PER_STEP)
+    context.spend(_LOOKUP_STEPS * len(members) + name_bytes // _COPIED_BYTES_PER_STEP)
+    context.spend_from_level_7(_FURTHER_LOOKUP_STEPS * len(members) + name_bytes // COPIED_PER_STEP)
     values: list[bytes | None] = []
     for part in in_parts(members, max(1, min(_PART_MEMBERS, _COPIED_PER_PAUSE // len(pattern)))):
-        values += [_value(call, prefix + member + suffix, field, copies) for member in part]
+        values += [_value(context, prefix + member + suffix, field, copies) for member in part]
     return values
 
 
-def _value(call: Call, key: bytes, field: bytes, copies: _Copies) -> bytes | None:
+def _value(context: Context, key: bytes, field: bytes, copies: _Copies) -> bytes | None:
     """Returns a string, or with a field that of a hash; None for any other type."""
-    value = call.database.get(key)
+    value = context.database.get(key)
     is_lasting = type(value) is bytes
     if isinstance(value, Collection):
         is_lasting = not value.is_small
         if value.is_small:
-            call.spend(_UNPACK_STEPS + len(value))
-            call.spend_from_level_7(_FURTHER_UNPACK_STEPS)
-        now_ms = call.keyspace.clock.now_ms
+            context.spend(_UNPACK_STEPS + len(value))
+            context.spend_from_level_7(_FURTHER_UNPACK_STEPS)
+        now_ms = context.keyspace.clock.now_ms
         value = value.value_at(field, now_ms) if field and isinstance(value, Hash) else None
     elif field:
         return None
     if value is None:
         return None
-    call.spend(len(value) // _COPIED_BYTES_PER_STEP)
+    context.spend(len(value) // _COPIED_BYTES_PER_STEP)
     if is_lasting or len(value) <= _SHARED_BYTES:
         return frozen(value)
     if (key, field) not in copies:

@@ -21,7 +21,7 @@ class SortOptions:
         destination: of `STORE`.
     """
 
-    def __init__(self, words: Sequence[bytes], *, may_store: bool) -> None:
+    def __init__(self, arguments: Sequence[bytes], *, may_store: bool) -> None:
         self.by: bytes | None = None
         self.is_unsorted = False
         self.is_descending = False
@@ -30,7 +30,7 @@ class SortOptions:
         self.offset = 0
         self.count = -1
         self.destination: bytes | None = None
-        rest = [*reversed(words)]
+        rest = [*reversed(arguments)]
         while rest:
             pause_point()
             name = rest.pop().upper()
@@ -60,11 +60,11 @@ class SortOptions:
         return start, length if self.count < 0 else min(start + self.count, length)
 
 
-def keys_to_sort(words: list[bytes]) -> UsedKeys:
+def keys_to_sort(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys and patterns of a call, found by the parser that the command uses too."""
-    keys = [(words[1], READ)]
+    keys = [(arguments[1], READ)]
     try:
-        options = SortOptions(words[2:], may_store=words[0].upper() == b"SORT")
+        options = SortOptions(arguments[2:], may_store=arguments[0].upper() == b"SORT")
     except CommandError:
         return keys
     if options.destination is not None:

@@ -10,7 +10,7 @@ from typing import Annotated, Any, final
 import msgspec
 
 from quorate.kv.errors import MalformedError
-from quorate.kv.formats.word_decoding import decode_words
+from quorate.kv.formats.argument_decoding import decode_arguments
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.protocol.replies import (
     NULL_ARRAY,
@@ -30,22 +30,24 @@ OK_REPLY = b"\xc0"
 
 
 @final
-class Request(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
+class LoggedCommand(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5
+):
     """A write.
 
     Attributes:
         database: its number.
         user: the id of the sender (`users`); it counts from level 4 on.
-        words: name of the command in capitals, and arguments.
+        arguments: name of the command in capitals, and arguments.
     """
 
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
-    words: list[bytes]
+    arguments: list[bytes]
 
 
 class LongRequest(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
-    """A `Request` as it is read if it is long."""
+    """A `LoggedCommand` as it is read if it is long."""
 
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
@@ -73,7 +75,7 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     """Several commands at one instant.
 
     Attributes:
-        user: see `Request`.
+        user: see `LoggedCommand`.
         watched: if one of these keys has changed, nothing is executed.
         calls: the database and the words of each command.
     """
@@ -99,8 +101,8 @@ class LongTransaction(
                 if len(call) <= LONG_WRITE_BYTES:
                     yield _decode_call(call)
                 else:
-                    database, words = _decode_long_call(call)
-                    yield database, decode_words(words)
+                    database, arguments = _decode_long_call(call)
+                    yield database, decode_arguments(arguments)
 
 
 LONG_WRITE_BYTES = 64 * 1024
@@ -117,14 +119,14 @@ _decode_call = msgspec.msgpack.Decoder(
 class SetMaxMemory(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10
 ):
-    """`CONFIG SET maxmemory`, from level 5 on; see `Request` and `Keyspace.max_memory`."""
+    """`CONFIG SET maxmemory`, from level 5 on; see `LoggedCommand` and `Keyspace.max_memory`."""
 
     user: str
     size: Annotated[int, msgspec.Meta(ge=0)]
 
 
 class SetMaxWork(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11):
-    """`CONFIG SET max-work-ms`, from level 7 on; see `Request` and `Keyspace.max_work_ms`."""
+    """`CONFIG SET max-work-ms`, from level 7 on; see `LoggedCommand` and `Keyspace.max_work_ms`."""
 
     user: str
     time_ms: Annotated[int, msgspec.Meta(ge=LEAST_MAX_WORK_MS, le=GREATEST_MAX_WORK_MS)]
@@ -152,7 +154,7 @@ GREATEST_COMPARE_PERIOD_S = 366 * 86_400
 class SetComparePeriod(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17
 ):
-    """`CONFIG SET compare-period-s`, from level 7 on; see `Request`."""
+    """`CONFIG SET compare-period-s`, from level 7 on; see `LoggedCommand`."""
 
     user: str
     period_s: Annotated[int, msgspec.Meta(ge=0, le=GREATEST_COMPARE_PERIOD_S)]

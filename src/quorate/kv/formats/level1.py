@@ -76,11 +76,11 @@ MALFORMED = _encoder.encode(Failure(2, "ERR malformed command"))
 """The reply to bytes that are not a command."""
 
 
-def encode_command(words: list[bytes]) -> bytes:
+def encode_command(arguments: list[bytes]) -> bytes:
     """Encodes a write: name in capitals, and arguments."""
-    if words[0] == b"SET":  # by far the most frequent
-        return _encoder.encode(Put(words[1], words[2]))
-    match words:
+    if arguments[0] == b"SET":  # by far the most frequent
+        return _encoder.encode(Put(arguments[1], arguments[2]))
+    match arguments:
         case [b"APPEND", key, value]:
             return _encoder.encode(Append(key, value))
         case [b"DEL", *keys]:
@@ -88,7 +88,7 @@ def encode_command(words: list[bytes]) -> bytes:
         case [b"MSET", *rest]:
             return _encoder.encode(PutMany(tuple(zip(rest[::2], rest[1::2], strict=True))))
         case _:
-            raise AssertionError(f"level 1 has no {words[0]!r}")
+            raise AssertionError(f"level 1 has no {arguments[0]!r}")
 
 
 def apply(command: Put | Append | Delete | PutMany, keyspace: Keyspace) -> bytes:

@@ -35,15 +35,15 @@ _Content = Sequence[object] | dict[Any, object]
 
 def words_of(values: Sequence[Any]) -> list[bytes]:
     """Returns strings and numbers as the words of a command."""
-    words = []
+    arguments = []
     for value in values:
         if type(value) is bytes:
-            words.append(value)
+            arguments.append(value)
         elif type(value) is int and -_EXACT < value < _EXACT:
-            words.append(b"%d" % value)
+            arguments.append(b"%d" % value)
         else:
-            words.append(b"nan" if math.isnan(value) else format_double(float(value)))
-    return words
+            arguments.append(b"nan" if math.isnan(value) else format_double(float(value)))
+    return arguments
 
 
 def error_text(text: bytes) -> bytes:

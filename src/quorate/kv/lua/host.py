@@ -88,10 +88,10 @@ class Host(Protocol):
     def seed(self) -> int:
         """Where `math.random` starts. It is the same on every node."""
 
-    def call(self, words: list[bytes], /) -> Reply:
+    def call(self, arguments: list[bytes], /) -> Reply:
         """Executes a command. Returns its error as a reply, or raises `LimitError`."""
 
-    def may_call(self, words: list[bytes], /) -> bool | None:
+    def may_call(self, arguments: list[bytes], /) -> bool | None:
         """Returns whether the user has the permissions; None if there is no such command."""
 
     def log(self, level: int, text: bytes, /) -> None:

@@ -63,7 +63,7 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
     b"pause_collection": _pause_collection,
     b"check_memory": lambda size: _check_memory(_SPARE_BYTES + size),
     b"too_much_memory": _too_much_memory,
-    b"call_with_list": lambda call, words: call(*words.values()),
+    b"call_with_list": lambda call, arguments: call(*arguments.values()),
     b"error_text": error_text,
     b"join": lambda parts: long_strings.join(items_of(parts)),
     b"reverse": long_strings.reverse,
@@ -185,7 +185,7 @@ class Runtime:
         task: bytes,
         source: bytes,
         name: bytes | None,
-        words: tuple[Sequence[bytes], Sequence[bytes]],
+        arguments: tuple[Sequence[bytes], Sequence[bytes]],
         host: Host,
     ) -> Reply:
         """Does one of the tasks of `running.lua`, with keys and arguments."""
@@ -198,7 +198,7 @@ class Runtime:
         self._host = host
         try:
             left, limit, long_result, *result = self._run(
-                task, body, longest_code, host.max_bytes, name, *self._take_words(*words)
+                task, body, longest_code, host.max_bytes, name, *self._take_words(*arguments)
             )
         finally:
             del self._host

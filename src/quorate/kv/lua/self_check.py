@@ -109,9 +109,9 @@ class _EchoHost:
         self.steps = self.seed = self.calls = 0
         self.max_steps, self.max_bytes = MAX_SCRIPT_STEPS // 8, _MAX_BYTES
 
-    def call(self, words: list[bytes], /) -> Reply:
+    def call(self, arguments: list[bytes], /) -> Reply:
         self.calls += 1
-        return words[-1]
+        return arguments[-1]
 
     def may_call(self, _words: list[bytes], /) -> bool:
         return True

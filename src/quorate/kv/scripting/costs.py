@@ -39,12 +39,14 @@ _OVERWRITING: Final = frozenset({"append", "bitfield", "setbit", "setrange"})
 _COPYING: Final = frozenset({"decr", "decrby", "incr", "incrby", "incrbyfloat", "move"})
 
 
-def steps_of(command: Command, words: list[bytes], database: Database, grown: set[bytes]) -> int:
+def steps_of(
+    command: Command, arguments: list[bytes], database: Database, grown: set[bytes]
+) -> int:
     """Returns the cost of a call that has enough arguments.
 
     Args:
         command: the command.
-        words: its name and arguments.
+        arguments: its name and arguments.
         database: on which it runs.
         grown: the keys in it that the script has paid to change in place. The first change is
             always paid: whether it copies the string differs between servers.
@@ -52,31 +54,31 @@ def steps_of(command: Command, words: list[bytes], database: Database, grown: se
     name = command.name
     steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)
     if command.level < COLLECTIONS_LEVEL:
-        steps += _OLD_WORD_STEPS * (len(words) - 1)
+        steps += _OLD_WORD_STEPS * (len(arguments) - 1)
     if name in _COPYING:
-        return steps + _length(database, words[1]) // _COPIED_PER_STEP
-    if name in _OVERWRITING and words[1] not in grown:
-        grown.add(words[1])
-        return steps + _length(database, words[1]) // _COPIED_PER_STEP // 2
+        return steps + _length(database, arguments[1]) // _COPIED_PER_STEP
+    if name in _OVERWRITING and arguments[1] not in grown:
+        grown.add(arguments[1])
+        return steps + _length(database, arguments[1]) // _COPIED_PER_STEP // 2
     match name:
         case "del" | "unlink":
-            for key in words[1:]:
+            for key in arguments[1:]:
                 steps += _KEY_STEPS + min(
                     (database.size_of(key) or 0) // _FREED_PER_STEP, _MOST_FREEING_STEPS
                 )
         case "copy":
-            value = database.get(words[1])
+            value = database.get(arguments[1])
             is_collection = isinstance(value, Collection)
             steps += len(value or b"") // (1 if is_collection else _COPIED_PER_STEP)
         case "keys":
             steps += _KEY_STEPS * len(database)
         case "lcs":
-            work = lcs_work(_length(database, words[1]), _length(database, words[2]))
+            work = lcs_work(_length(database, arguments[1]), _length(database, arguments[2]))
             steps += work // _LCS_WORK_PER_STEP + _LCS_LETTER_STEPS * min(
-                256, _length(database, words[1])
+                256, _length(database, arguments[1])
             )
         case "rename" | "renamenx":
-            grown.discard(words[2])
+            grown.discard(arguments[2])
         case "select" | "swapdb":
             grown.clear()
     return steps

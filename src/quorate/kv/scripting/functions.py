@@ -11,7 +11,7 @@ from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, SCRIPTS_LEVEL, Fun
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.scripting.host import ScriptHost, spend
 from quorate.kv.scripting.scripts import compile_source, cost_key, kill, running_command, split_keys
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.glob import glob_matches, glob_steps
 from quorate.kv.table.shebang import FLAGS, library_name, shown
@@ -33,9 +33,9 @@ _DUMP_HEAD_BYTES: Final = 8
 
 
 def _fcall(
-    call: Call, name: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+    context: Context, name: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
-    found = call.keyspace.scripts.functions.get(name.lower())
+    found = context.keyspace.scripts.functions.get(name.lower())
     if found is None:
         raise CommandError("Function not found")
     if not is_integer(numkeys):
@@ -43,13 +43,13 @@ def _fcall(
     library, function = found
     keys, arguments = split_keys(int(numkeys), words)
     run = partial(
-        call.keyspace.scripts.sandbox(call.level).run_function,
+        context.keyspace.scripts.sandbox(context.level).run_function,
         library.source,
         function.name,
         keys,
         arguments,
     )
-    host = ScriptHost(call, function.flags, is_read_only=is_read_only)
+    host = ScriptHost(context, function.flags, is_read_only=is_read_only)
     return host.run(run, cost_key(name, words))
 
 
@@ -57,16 +57,16 @@ def _fcall(
     "FCALL function numkeys [key ...] [argument ...]",
     summary="Runs a function of a library at one instant.",
 )
-def fcall(call: Call, name: bytes, numkeys: bytes, *words: bytes) -> Reply:
-    return _fcall(call, name, numkeys, words, is_read_only=False)
+def fcall(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    return _fcall(context, name, numkeys, arguments, is_read_only=False)
 
 
 @_running(
     "FCALL_RO function numkeys [key ...] [argument ...]",
     summary="As `FCALL`, for a function with the flag `no-writes`.",
 )
-def fcall_ro(call: Call, name: bytes, numkeys: bytes, *words: bytes) -> Reply:
-    return _fcall(call, name, numkeys, words, is_read_only=True)
+def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    return _fcall(context, name, numkeys, arguments, is_read_only=True)
 
 
 @FUNCTIONS.command(
@@ -81,24 +81,24 @@ def fcall_ro(call: Call, name: bytes, numkeys: bytes, *words: bytes) -> Reply:
         "dump help kill list stats": "scripting",
     },
 )
-def function_(call: Call, *words: bytes) -> Reply:
-    spend(call, _FUNCTION_STEPS * len(call.keyspace.scripts.functions))
-    return _FUNCTION.execute(call, words)
+def function_(context: Context, *arguments: bytes) -> Reply:
+    spend(context, _FUNCTION_STEPS * len(context.keyspace.scripts.functions))
+    return _FUNCTION.execute(context, arguments)
 
 
-def _compile(call: Call, source: bytes, taken: Iterable[bytes]) -> Library:
+def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library:
     """Returns the library of a text, unless its name is taken."""
     name = library_name(source)
     if name in taken:
         raise CommandError(f"Library '{shown(name)}' already exists")
-    compile_source(call, source, is_library=True)
-    host = ScriptHost(call, None, is_read_only=True)
+    compile_source(context, source, is_library=True)
+    host = ScriptHost(context, None, is_read_only=True)
     try:
-        registered = call.keyspace.scripts.sandbox(call.level).inspect(source, host)
+        registered = context.keyspace.scripts.sandbox(context.level).inspect(source, host)
     except CommandError as error:
         raise host.cause_of(error) from None
     finally:
-        call.steps += host.used_steps
+        context.steps += host.used_steps
     if not registered:
         raise CommandError("No functions registered")
     functions = [Function(each.name, each.description, each.flags) for each in registered]
@@ -111,29 +111,29 @@ def _too_many_arguments(subcommand: str) -> CommandError:
     )
 
 
-def _check_size(call: Call, libraries: Iterable[Library]) -> None:
+def _check_size(context: Context, libraries: Iterable[Library]) -> None:
     size = sum(library.size for library in libraries)
-    call.check_reply(size)
-    spend(call, size // _BYTES_PER_STEP)
+    context.check_reply(size)
+    spend(context, size // _BYTES_PER_STEP)
 
 
 @_FUNCTION.define("LOAD [REPLACE] code", "Add a library, and return its name.")
-def load(call: Call, *words: bytes) -> Reply:
-    if call.keyspace.is_full:
+def load(context: Context, *arguments: bytes) -> Reply:
+    if context.keyspace.is_full:
         raise out_of_memory()
-    *options, source = words
+    *options, source = arguments
     for option in options:
         if option.upper() != b"REPLACE":
             raise CommandError(f"Unknown option given: {shown(option)}")
-    store = call.keyspace.scripts
-    library = _compile(call, source, () if options else store.libraries)
+    store = context.keyspace.scripts
+    library = _compile(context, source, () if options else store.libraries)
     store.set_libraries([*store.libraries.values(), library])
     return library.name
 
 
 @_FUNCTION.define("DELETE library", "Remove a library.")
-def delete(call: Call, name: bytes) -> Reply:
-    store = call.keyspace.scripts
+def delete(context: Context, name: bytes) -> Reply:
+    store = context.keyspace.scripts
     if name not in store.libraries:
         raise CommandError("Library not found")
     store.set_libraries(each for each in store.libraries.values() if each.name != name)
@@ -141,17 +141,17 @@ def delete(call: Call, name: bytes) -> Reply:
 
 
 @_FUNCTION.define("FLUSH [ASYNC | SYNC]", "Remove all libraries.")
-def flush(call: Call, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
+def flush(context: Context, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
     if surplus:
         raise _too_many_arguments("FLUSH")
     if mode.upper() not in {b"ASYNC", b"SYNC"}:
         raise CommandError("FUNCTION FLUSH only supports SYNC|ASYNC option")
-    call.keyspace.scripts.set_libraries(())
+    context.keyspace.scripts.set_libraries(())
     return OK
 
 
 @_FUNCTION.define("LIST [LIBRARYNAME pattern] [WITHCODE]", "Return libraries and their functions.")
-def list_(call: Call, *options: bytes) -> Reply:
+def list_(context: Context, *options: bytes) -> Reply:
     pattern, has_code = None, False
     rest = iter(options)
     for option in rest:
@@ -161,10 +161,10 @@ def list_(call: Call, *options: bytes) -> Reply:
             raise CommandError(f"Unknown argument {shown(option)}")
         elif (pattern := next(rest, None)) is None:
             raise CommandError("library name argument was not given")
-    store, pattern = call.keyspace.scripts, b"*" if pattern is None else pattern.lower()
-    spend(call, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions))
+    store, pattern = context.keyspace.scripts, b"*" if pattern is None else pattern.lower()
+    spend(context, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions))
     found = [each for each in store.libraries.values() if glob_matches(pattern, each.name.lower())]
-    _check_size(call, found)
+    _check_size(context, found)
     return [_describe(library, has_code=has_code) for library in found]
 
 
@@ -184,8 +184,8 @@ def _describe(library: Library, *, has_code: bool) -> Reply:
 
 
 @_FUNCTION.define("STATS", "Return the numbers of libraries and functions.")
-def stats(call: Call) -> Reply:
-    store = call.keyspace.scripts
+def stats(context: Context) -> Reply:
+    store = context.keyspace.scripts
     counts = {"libraries_count": len(store.libraries), "functions_count": len(store.functions)}
     return {"running_script": None, "engines": {"LUA": counts}}
 
@@ -195,9 +195,9 @@ def _dump_head(body: bytes) -> bytes:
 
 
 @_FUNCTION.define("DUMP", "Return all libraries, for FUNCTION RESTORE of a Quorate.")
-def dump(call: Call) -> Reply:
-    libraries = call.keyspace.scripts.libraries.values()
-    _check_size(call, libraries)
+def dump(context: Context) -> Reply:
+    libraries = context.keyspace.scripts.libraries.values()
+    _check_size(context, libraries)
     body = msgspec.msgpack.encode([library.source for library in libraries])
     return _dump_head(body) + body
 
@@ -214,20 +214,20 @@ def _sources_in(payload: bytes) -> list[bytes]:
 
 
 @_FUNCTION.define("RESTORE payload [APPEND | REPLACE | FLUSH]", "Add the libraries of a dump.")
-def restore(call: Call, payload: bytes, policy: bytes = b"APPEND", *surplus: bytes) -> Reply:
-    if call.keyspace.is_full:
+def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplus: bytes) -> Reply:
+    if context.keyspace.is_full:
         raise out_of_memory()
     if surplus:
         raise _too_many_arguments("RESTORE")
-    store, policy = call.keyspace.scripts, policy.upper()
+    store, policy = context.keyspace.scripts, policy.upper()
     if policy not in {b"APPEND", b"REPLACE", b"FLUSH"}:
         raise CommandError(
             "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
-    call.spend_from_level_7(len(payload) // _BYTES_PER_STEP)
+    context.spend_from_level_7(len(payload) // _BYTES_PER_STEP)
     new: dict[bytes, Library] = {}
     for source in _sources_in(payload):
-        library = _compile(call, source, new)
+        library = _compile(context, source, new)
         if policy == b"APPEND" and library.name in store.libraries:
             raise CommandError(f"Library {shown(library.name)} already exists")
         new[library.name] = library

@@ -9,7 +9,7 @@ from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
 from quorate.kv.scripting.costs import factor_of, steps_of, steps_of_growth
-from quorate.kv.table.context import Call, Random
+from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import too_much_work
@@ -34,8 +34,8 @@ _SERVER = Family("server")
 
 
 @_SERVER.command("TIME", "fast", "")
-def time(call: Call) -> Reply:
-    date_ms = call.keyspace.clock.date_of(call.time_ms)
+def time(context: Context) -> Reply:
+    date_ms = context.keyspace.clock.date_of(context.time_ms)
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
@@ -55,7 +55,7 @@ class ScriptHost:
     """The `Host` of the sandbox.
 
     Args:
-        call: of the command that runs the script.
+        context: of the command that runs the script.
         flags: of the script; None if it has no shebang.
         is_read_only: whether the name of that command ends with `_RO`.
 
@@ -67,21 +67,23 @@ class ScriptHost:
         CommandError: the flags do not allow this run.
     """
 
-    def __init__(self, call: Call, flags: tuple[str, ...] | None, *, is_read_only: bool) -> None:
-        spend(call, 1)
-        if call.counts_all_work:
-            self.steps, self.max_steps = call.steps, call.max_steps
+    def __init__(
+        self, context: Context, flags: tuple[str, ...] | None, *, is_read_only: bool
+    ) -> None:
+        spend(context, 1)
+        if context.counts_all_work:
+            self.steps, self.max_steps = context.steps, context.max_steps
         else:
-            self.steps = max(0, call.steps + MAX_SCRIPT_STEPS - call.max_steps)
+            self.steps = max(0, context.steps + MAX_SCRIPT_STEPS - context.max_steps)
             self.max_steps = MAX_SCRIPT_STEPS
-        wanted = call.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
+        wanted = context.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
         self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
         self._first_steps = self.steps
-        self._call = call
-        self._place = call.index, call.position
-        self._database = call.keyspace.databases.index(call.database)
+        self._context = context
+        self._place = context.index, context.position
+        self._database = context.keyspace.databases.index(context.database)
         self._is_read_only = is_read_only
-        self._is_full = call.keyspace.is_full
+        self._is_full = context.keyspace.is_full
         self._grown: set[bytes] = set()
         if flags is None:
             return
@@ -103,9 +105,13 @@ class ScriptHost:
 
     def cause_of(self, error: CommandError) -> CommandError:
         """Returns the error of the ceiling if that is the limit which the sandbox has met."""
-        call = self._call
-        if call.counts_all_work and isinstance(error, LimitError) and self.steps > self.max_steps:
-            return too_much_work(call.level, call.keyspace.max_work_ms)
+        context = self._context
+        if (
+            context.counts_all_work
+            and isinstance(error, LimitError)
+            and self.steps > self.max_steps
+        ):
+            return too_much_work(context.level, context.keyspace.max_work_ms)
         return error
 
     def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
@@ -114,20 +120,20 @@ class ScriptHost:
         Raises:
             CommandError: it has reached a limit, and was undone.
         """
-        call, keyspace = self._call, self._call.keyspace
-        steps, max_reply_bytes = call.steps, call.max_reply_bytes
-        call.is_scripted = True
-        call.max_reply_bytes = (
-            keyspace.max_reply_bytes if call.counts_all_work else LARGEST_VALUE_BYTES
+        context, keyspace = self._context, self._context.keyspace
+        steps, max_reply_bytes = context.steps, context.max_reply_bytes
+        context.is_scripted = True
+        context.max_reply_bytes = (
+            keyspace.max_reply_bytes if context.counts_all_work else LARGEST_VALUE_BYTES
         )
         keyspace.begin_recording()
         try:
             reply = script(self)
-            call.max_reply_bytes = max_reply_bytes
-            call.check_reply(reply_bytes(reply, counts_all=call.counts_all_work))
+            context.max_reply_bytes = max_reply_bytes
+            context.check_reply(reply_bytes(reply, counts_all=context.counts_all_work))
         except CommandError as error:
             keyspace.undo()
-            if not call.counts_all_work:
+            if not context.counts_all_work:
                 self.steps = MAX_SCRIPT_STEPS
                 if self._first_steps:
                     raise no_steps_left() from None
@@ -136,15 +142,15 @@ class ScriptHost:
         finally:
             keyspace.end_recording()
             keyspace.scripts.notes.add_run(cost_key, self.used_steps)
-            call.is_scripted, call.steps = False, steps + self.used_steps
+            context.is_scripted, context.steps = False, steps + self.used_steps
         return reply
 
     # ------------------------------------------------------------------ for the sandbox
 
-    def call(self, words: list[bytes]) -> Reply:
+    def call(self, arguments: list[bytes]) -> Reply:
         """Executes `redis.call`."""
         try:
-            return self._execute(self._admitted(words), words)
+            return self._execute(self._admitted(arguments), arguments)
         except NoRoomError as error:
             raise LimitError(error.text, code=error.code) from None
         except TooMuchWorkError:
@@ -153,98 +159,100 @@ class ScriptHost:
         except CommandError as error:
             return ErrorReply(error.code, error.text)
 
-    def may_call(self, words: list[bytes]) -> bool | None:
+    def may_call(self, arguments: list[bytes]) -> bool | None:
         """Whether the user has the permissions for a call; None if there is no such command."""
-        command = self._find(words)
+        command = self._find(arguments)
         if command is None:
-            return False if words[0] in _FORBIDDEN else None
+            return False if arguments[0] in _FORBIDDEN else None
         try:
-            self._check_permission(command, words)
+            self._check_permission(command, arguments)
         except CommandError:
             return False
         return True
 
     def log(self, level: int, text: bytes) -> None:
-        self._call.keyspace.scripts.notes.add_log_line(level, text)
+        self._context.keyspace.scripts.notes.add_log_line(level, text)
 
-    def _find(self, words: list[bytes]) -> Command | None:
-        words[0] = words[0].upper()
-        command = _CALLABLE.get(words[0])
-        return command if command is not None and command.level <= self._call.level else None
+    def _find(self, arguments: list[bytes]) -> Command | None:
+        arguments[0] = arguments[0].upper()
+        command = _CALLABLE.get(arguments[0])
+        return command if command is not None and command.level <= self._context.level else None
 
-    def _check_permission(self, command: Command, words: list[bytes]) -> None:
-        check = self._call.check_permission
+    def _check_permission(self, command: Command, arguments: list[bytes]) -> None:
+        check = self._context.check_permission
         if check is not None:
-            self.steps += _CHECK_STEPS * len(words)
+            self.steps += _CHECK_STEPS * len(arguments)
             try:
-                check(command, words)
+                check(command, arguments)
             except CommandError as error:
                 raise CommandError(f"ACL failure in script: {error.text}") from None
 
-    def _admitted(self, words: list[bytes]) -> Command:
+    def _admitted(self, arguments: list[bytes]) -> Command:
         """Returns the command of a call, after the checks of Redis in their order."""
-        command = self._find(words)
+        command = self._find(arguments)
         if command is None:
-            if words[0] in _FORBIDDEN:
+            if arguments[0] in _FORBIDDEN:
                 raise CommandError("This Redis command is not allowed from script")
             raise CommandError("Unknown Redis command called from script")
         try:
-            command.syntax.check_length(words)
+            command.syntax.check_length(arguments)
         except CommandError:
             raise CommandError("Wrong number of args calling Redis command from script") from None
-        self._check_permission(command, words)
+        self._check_permission(command, arguments)
         if command.is_write:
             if self._is_read_only:
                 raise CommandError("Write commands are not allowed from read-only scripts.")
             if self._is_full and "denyoom" in command.flags:
                 raise out_of_memory()
             self._is_full = False  # a script that has begun to write may finish
-            if max(map(len, words)) > MAX_KEY_BYTES and any(
-                len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(words)
+            if max(map(len, arguments)) > MAX_KEY_BYTES and any(
+                len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(arguments)
             ):
                 raise CommandError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
         return command
 
-    def _execute(self, command: Command, words: list[bytes]) -> Reply:
+    def _execute(self, command: Command, arguments: list[bytes]) -> Reply:
         if command.name == "select":
-            number = parse_integer(words[1])
+            number = parse_integer(arguments[1])
             if not 0 <= number < DATABASES:
                 raise CommandError("DB index is out of range")
             self._database = number
-        call = self._call
-        database = call.keyspace.databases[self._database]
-        call.database = database
-        call.position += _NEXT_POSITION
-        if call.counts_all_work:
-            reply = self._execute_counted(command, words)
+        context = self._context
+        database = context.keyspace.databases[self._database]
+        context.database = database
+        context.position += _NEXT_POSITION
+        if context.counts_all_work:
+            reply = self._execute_counted(command, arguments)
         else:
-            reply = self._execute_at_level_6(command, words)
+            reply = self._execute_at_level_6(command, arguments)
         if command.is_write:
-            call.check_memory(may_add_data="denyoom" in command.flags)
+            context.check_memory(may_add_data="denyoom" in command.flags)
         return reply
 
-    def _execute_counted(self, command: Command, words: list[bytes]) -> Reply:
-        call, first = self._call, self.steps
-        call.steps = first
+    def _execute_counted(self, command: Command, arguments: list[bytes]) -> Reply:
+        context, first = self._context, self.steps
+        context.steps = first
         try:
-            call.spend(_CALL_STEPS)
-            return command.execute(call, words)
+            context.spend(_CALL_STEPS)
+            return command.execute(context, arguments)
         finally:
-            self.steps = call.steps + (call.steps - first + _UNDO_STEPS if command.is_write else 0)
+            self.steps = context.steps + (
+                context.steps - first + _UNDO_STEPS if command.is_write else 0
+            )
 
-    def _execute_at_level_6(self, command: Command, words: list[bytes]) -> Reply:
-        call, database = self._call, self._call.database
+    def _execute_at_level_6(self, command: Command, arguments: list[bytes]) -> Reply:
+        context, database = self._context, self._context.database
         pause_point()
         factor = factor_of(command)
-        # So `Call.spend` refuses what the script cannot pay.
-        first = call.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
-        call.steps = first
+        # So `Context.spend` refuses what the script cannot pay.
+        first = context.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
+        context.steps = first
         size = database.size
         try:
-            call.spend(steps_of(command, words, database, self._grown))
-            return command.execute(call, words)
+            context.spend(steps_of(command, arguments, database, self._grown))
+            return command.execute(context, arguments)
         finally:
-            self.steps += factor * (call.steps - first) + steps_of_growth(database.size - size)
+            self.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
 
 
 def no_steps_left() -> CommandError:
@@ -255,8 +263,8 @@ def no_steps_left() -> CommandError:
     )
 
 
-def spend(call: Call, steps: int) -> None:
+def spend(context: Context, steps: int) -> None:
     """Counts work on the texts of scripts towards the command or its transaction."""
-    if not call.counts_all_work and call.steps + steps > call.max_steps:
+    if not context.counts_all_work and context.steps + steps > context.max_steps:
         raise no_steps_left()
-    call.spend(steps)
+    context.spend(steps)

@@ -39,7 +39,7 @@ class Random:
         return (state ^ state >> 31) * limit >> 64
 
 
-class Call:
+class Context:
     """What a command gets beside its arguments; made once, and used for every command.
 
     Args:

@@ -8,10 +8,10 @@ module such as `strings`:
     def get(call, key):
         return call.database.get(key)
 
-The function gets the arguments, with integers as int, and a `Call`. It returns the reply as a value
-or raises a `CommandError`, and then it must not have changed anything. A read runs on one server, a
-write on every server when its entry is applied. So a write depends on nothing but its arguments and
-what the `Call` holds.
+The function gets the arguments, with integers as int, and a `Context`. It returns the reply as a
+value or raises a `CommandError`, and then it must not have changed anything. A read runs on one
+server, a write on every server when its entry is applied. So a write depends on nothing but its
+arguments and what the `Context` holds.
 """
 
 from collections.abc import Callable
@@ -20,13 +20,13 @@ from zlib import crc32
 from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
-from quorate.kv.table.context import NO_OPTIONS, Call
+from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 Run = Callable[..., Reply]
-"""Takes a `Call` and the arguments."""
+"""Takes a `Context` and the arguments."""
 
 
 ALWAYS = "*"
@@ -107,45 +107,45 @@ class Command:
         rights = keys if keys and isinstance(keys, str) else "w" if self.is_write else "r"
         self._rights = [RIGHTS[each] for each in rights.split()]
 
-    def permission(self, words: list[bytes]) -> tuple[str, tuple[str, ...]]:
+    def permission(self, arguments: list[bytes]) -> tuple[str, tuple[str, ...]]:
         """Returns the name of a call in rules, such as `get` or `client|id`, and its categories."""
-        if self.subcommands and len(words) > 1:
-            name = f"{self.name}|{words[1][:_LONGEST_NAME].lower().decode('latin-1')}"
+        if self.subcommands and len(arguments) > 1:
+            name = f"{self.name}|{arguments[1][:_LONGEST_NAME].lower().decode('latin-1')}"
             if name in self.subcommands:
                 return name, self.subcommands[name]
         return self.name, self.categories
 
-    def used_keys(self, words: list[bytes]) -> UsedKeys:
+    def used_keys(self, arguments: list[bytes]) -> UsedKeys:
         """Returns the keys of a call, each with the rights that it needs."""
-        if len(words) < abs(self.syntax.arity):
+        if len(arguments) < abs(self.syntax.arity):
             return []  # the call fails before it touches a key
         if self._find_keys is not None:
-            return self._find_keys(words)
+            return self._find_keys(arguments)
         rights, last = self._rights, len(self._rights) - 1
-        keys = self.syntax.keys_of(words)
+        keys = self.syntax.keys_of(arguments)
         used = [(key, rights[min(n, last)]) for n, key in enumerate(keys[:PART_ITEMS])]
         for start in range(PART_ITEMS, len(keys), PART_ITEMS):
             pause_point()
             used += [(key, rights[last]) for key in keys[start : start + PART_ITEMS]]
         return used
 
-    def returned_key(self, words: list[bytes]) -> bytes | None:
+    def returned_key(self, arguments: list[bytes]) -> bytes | None:
         """Returns the key if this write answers with the value that the key had."""
         if self.value_option == ALWAYS:
-            return words[1]
-        if not self.value_option or len(words) == self.syntax.plain_length:
+            return arguments[1]
+        if not self.value_option or len(arguments) == self.syntax.plain_length:
             return None
         try:
-            _, options = self.syntax.parse(words)
+            _, options = self.syntax.parse(arguments)
         except CommandError:
             return None
-        return words[1] if self.value_option in options else None
+        return arguments[1] if self.value_option in options else None
 
-    def execute(self, call: Call, words: list[bytes]) -> Reply:
+    def execute(self, context: Context, words: list[bytes]) -> Reply:
         """Runs the command.
 
         Args:
-            call: gets the options.
+            context: gets the options.
             words: its name and arguments.
 
         Raises:
@@ -153,22 +153,22 @@ class Command:
         """
         assert self.run is not None
         if len(words) == self.syntax.plain_length:
-            call.options = NO_OPTIONS
-            return self.run(call, *words[1:])
-        arguments, call.options = self.syntax.parse(words)
+            context.options = NO_OPTIONS
+            return self.run(context, *words[1:])
+        arguments, context.options = self.syntax.parse(words)
         if len(words) > PART_ITEMS:
             pause_point()
-        return self.run(call, *arguments)
+        return self.run(context, *arguments)
 
-    def execute_in_entry(self, call: Call, words: list[bytes]) -> Reply:
+    def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:
         """Does what `execute` does, and notes the work for the node's estimates."""
         if not self.cost_key:
-            return self.execute(call, words)
-        steps = call.steps
+            return self.execute(context, arguments)
+        steps = context.steps
         try:
-            return self.execute(call, words)
+            return self.execute(context, arguments)
         finally:
-            call.keyspace.scripts.notes.add_run(self.cost_key, call.steps - steps)
+            context.keyspace.scripts.notes.add_run(self.cost_key, context.steps - steps)
 
 
 class Family:

@@ -83,30 +83,34 @@ def index_range(first: int, last: int, length: int) -> tuple[int, int]:
 # ---------------------------------------------------------------------- `keys` of a `Command`
 
 
-def keys_to_read(words: list[bytes]) -> UsedKeys:
+def keys_to_read(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of `NAME numkeys key [key ...]`, which are read."""
-    return _counted_keys(words, 1, READ)
+    return _counted_keys(arguments, 1, READ)
 
 
-def keys_to_pop(words: list[bytes]) -> UsedKeys:
+def keys_to_pop(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of `NAME numkeys key [key ...]`, which are read and changed."""
-    return _counted_keys(words, 1, READ | WRITE)
+    return _counted_keys(arguments, 1, READ | WRITE)
 
 
-def keys_to_store(words: list[bytes]) -> UsedKeys:
+def keys_to_store(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of `NAME destination numkeys key [key ...]`."""
-    return [(words[1], WRITE), *_counted_keys(words, 2, READ)]
+    return [(arguments[1], WRITE), *_counted_keys(arguments, 2, READ)]
 
 
-def keys_of_script(words: list[bytes]) -> UsedKeys:
+def keys_of_script(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of `NAME script numkeys [key ...]`. A name with `_RO` only reads them."""
-    return _counted_keys(words, 2, READ if words[0].upper().endswith(b"_RO") else READ | WRITE)
+    return _counted_keys(
+        arguments, 2, READ if arguments[0].upper().endswith(b"_RO") else READ | WRITE
+    )
 
 
-def _counted_keys(words: list[bytes], position: int, rights: int) -> UsedKeys:
+def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKeys:
     """Returns no keys for a wrong number: the command refuses that before it touches a key."""
     try:
-        stop = position + 1 + parse_numkeys(words[position])
+        stop = position + 1 + parse_numkeys(arguments[position])
     except CommandError:
         return []
-    return [(key, rights) for key in words[position + 1 : stop]] if stop <= len(words) else []
+    return (
+        [(key, rights) for key in arguments[position + 1 : stop]] if stop <= len(arguments) else []
+    )

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Run
 from quorate.kv.table.help import help_on
 from quorate.kv.table.shebang import shown
@@ -31,15 +31,17 @@ class Subcommands:
 
         return add
 
-    def execute(self, call: Call, words: tuple[bytes, ...]) -> Reply:
+    def execute(self, context: Context, arguments: tuple[bytes, ...]) -> Reply:
         """Runs the subcommand that the first word names."""
-        found = self._runs.get(words[0].upper())
+        found = self._runs.get(arguments[0].upper())
         if found is None:
-            raise CommandError(f"unknown subcommand '{shown(words[0])}'. Try {self._command} HELP.")
+            raise CommandError(
+                f"unknown subcommand '{shown(arguments[0])}'. Try {self._command} HELP."
+            )
         syntax, run = found
         try:
-            syntax.check_length([*words])
+            syntax.check_length([*arguments])
         except CommandError:
             name = f"{self._command.lower()}|{syntax.name}"
             raise CommandError(f"wrong number of arguments for '{name}' command") from None
-        return run(call, *words[1:])
+        return run(context, *arguments[1:])

@@ -3,7 +3,7 @@
 from quorate.kv.acl.users import USERS_LEVEL
 from quorate.kv.formats.entries import encode_request
 from quorate.node.auth.known_users import KnownUsers
-from quorate.node.connections.connection import Answers, Connection, Slot
+from quorate.node.connections.connection import Answers, Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Write
 from quorate.node.limits import NodeLimits
@@ -21,7 +21,7 @@ class AdminSetter:
         self._pending = pending
         self._limits = limits
         self._memory = memory
-        self._slot: Slot | None = None
+        self._slot: ReplySlot | None = None
         self._next_at = 0
 
     def advance(self, now: int, *, level: int, can_submit: bool) -> list[str]:

@@ -21,17 +21,17 @@ class LoginWatch:
 
     def add(self, connection: Connection) -> None:
         """Notes a connection if it has yet to log in."""
-        if not connection.closing and self._logins.is_stranger(connection.state):
+        if not connection.closing and self._logins.is_unauthenticated(connection.state):
             self._strangers[connection.id] = connection
 
     def forget(self, connection_id: int) -> None:
         self._strangers.pop(connection_id, None)
 
-    def take_oldest_stranger(self) -> int | None:
+    def take_oldest_unauthenticated(self) -> int | None:
         """Returns the id of the oldest connection that has yet to log in, if there is one."""
         while self._strangers:
             _, connection = self._strangers.popitem(last=False)
-            if self._logins.is_stranger(connection.state):
+            if self._logins.is_unauthenticated(connection.state):
                 return connection.id
         return None
 

@@ -1,7 +1,7 @@
 """`AUTH` and `HELLO`: a client says which user it is.
 
 A login is checked by the users that this node knows, so it works without a majority. Commands on
-the data need a *confirmed* login: one that was checked after a read index (`guard`).
+the data need a *confirmed* login: one that was checked after a read index (`authorizer`).
 """
 
 from collections import Counter
@@ -46,25 +46,25 @@ class Logins:
         self.failed = FailedLogins()
         self.denials = Denials(counts)
 
-    def auth(self, words: Arguments, connection: Connection, now: int, level: int) -> Reply:
+    def auth(self, arguments: Arguments, connection: Connection, now: int, level: int) -> Reply:
         """Executes `AUTH`."""
-        if len(words) == 2 and self.known.users.default.passwords is None:
+        if len(arguments) == 2 and self.known.users.default.passwords is None:
             raise CommandError(
                 "AUTH <password> called without any password configured for the default user. "
                 "Are you sure your configuration is correct?"
             )
-        self._log_in(words, connection, now, level)
+        self._log_in(arguments, connection, now, level)
         return OK
 
     def hello(
-        self, words: Arguments, connection: Connection, now: int, level: int, overview: Overview
+        self, arguments: Arguments, connection: Connection, now: int, level: int, overview: Overview
     ) -> Reply:
         """Executes `HELLO`, and describes the node."""
         state = connection.state
-        protocol = _protocol_version(words[1]) if len(words) > 1 else state.protocol
-        name, _ = _hello_options(words[2:])
-        self._log_in(words, connection, now, level)
-        if self.is_stranger(state):
+        protocol = _protocol_version(arguments[1]) if len(arguments) > 1 else state.protocol
+        name, _ = _hello_options(arguments[2:])
+        self._log_in(arguments, connection, now, level)
+        if self.is_unauthenticated(state):
             raise CommandError(
                 "HELLO must be called with the client already authenticated, otherwise the HELLO "
                 "<proto> AUTH <user> <pass> option can be used to authenticate the client and "
@@ -84,15 +84,15 @@ class Logins:
             "modules": [],
         }
 
-    def is_stranger(self, state: ConnectionState) -> bool:
+    def is_unauthenticated(self, state: ConnectionState) -> bool:
         """Whether a client has yet to log in."""
         return state.login is None and not self.known.users.is_open
 
-    def _log_in(self, words: Arguments, connection: Connection, now: int, level: int) -> None:
-        guess, address = credentials_of(words), connection.addresses[0]
+    def _log_in(self, arguments: Arguments, connection: Connection, now: int, level: int) -> None:
+        guess, address = credentials_of(arguments), connection.addresses[0]
         if guess is None:
             return
-        is_due = connection.clearance.due_login == connection.request_number
+        is_due = connection.auth.due_login == connection.request_number
         if not is_due and now < self.failed.earliest(address, guess, now):
             text = "too many failed logins from this address: this one was not checked"
             raise CommandError(text, code="TRYAGAIN")
@@ -100,7 +100,7 @@ class Logins:
         user = self.known.users.authenticate(name, password)
         if user is None:
             self.failed.add(address, guess, now)
-            self.denials.add(connection, now, reason="auth", subject=words[0], user=name)
+            self.denials.add(connection, now, reason="auth", subject=arguments[0], user=name)
             text = "invalid username-password pair or user is disabled"
             if connection.has_present_users or level < USERS_LEVEL:
                 raise CommandError(f"{text}.", code="WRONGPASS")
@@ -137,20 +137,20 @@ class Logins:
             login.is_final = user.passwords is not None or user.name != DEFAULT_NAME
 
 
-def credentials_of(words: Arguments) -> Credentials | None:
+def credentials_of(arguments: Arguments) -> Credentials | None:
     """Returns those of `AUTH` or `HELLO`; None if there are none.
 
     Raises:
         CommandError: the call is wrong.
     """
-    if words[0] == b"HELLO":
-        if len(words) > 1:
-            _protocol_version(words[1])
-        found = _hello_options(words[2:])[1]
-    elif len(words) > 3:
+    if arguments[0] == b"HELLO":
+        if len(arguments) > 1:
+            _protocol_version(arguments[1])
+        found = _hello_options(arguments[2:])[1]
+    elif len(arguments) > 3:
         raise CommandError("syntax error")
     else:
-        found = words[1] if len(words) == 3 else DEFAULT_NAME, words[-1]
+        found = arguments[1] if len(arguments) == 3 else DEFAULT_NAME, arguments[-1]
     if found is not None and sum(map(len, found)) > MAX_LOGIN_BYTES:
         raise CommandError(
             f"name and password exceed maximum allowed size ({MAX_LOGIN_BYTES} bytes)"

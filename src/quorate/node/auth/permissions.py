@@ -33,38 +33,38 @@ _NEEDED_FOR_BACKUPS = ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"])
 """A backup has all keys and all users, so it is for users that could allow themselves all."""
 
 
-def has_unknown_subcommand(command: Command, words: Arguments) -> bool:
+def has_unknown_subcommand(command: Command, arguments: Arguments) -> bool:
     return (
         bool(command.subcommands)
-        and len(words) > 1
-        and command.permission(words)[0] == command.name
+        and len(arguments) > 1
+        and command.permission(arguments)[0] == command.name
     )
 
 
-def check_call(user: User, command: Command, words: Arguments, parser: Parser) -> None:
+def check_call(user: User, command: Command, arguments: Arguments, parser: Parser) -> None:
     """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is wrong."""
-    if has_unknown_subcommand(command, words):
+    if has_unknown_subcommand(command, arguments):
         raise CommandError(
-            f"unknown subcommand '{printable(words[1])}'. Try {command.name.upper()} HELP."
+            f"unknown subcommand '{printable(arguments[1])}'. Try {command.name.upper()} HELP."
         )
     if command.name == "once":
-        if words[2] == words[3]:
+        if arguments[2] == arguments[3]:
             return  # a fence executes nothing, and settles writes from before a permission was lost
-        words = words[4:]
-        command = find_command(words, parser.level)
-        command.syntax.check_length(words)
+        arguments = arguments[4:]
+        command = find_command(arguments, parser.level)
+        command.syntax.check_length(arguments)
     if command.name == "quorate.exec":
-        transaction = parser.transaction(words, None, user.id)
+        transaction = parser.transaction(arguments, None, user.id)
         transactions.check(transaction.watched, transaction.calls, user)
     elif command.name == "quorate.backup":
         for needed in _NEEDED_FOR_BACKUPS:
             user.check(COMMANDS[needed[0]], needed)
     elif command.name in INTERNAL_READS:
-        user.check(INTERNAL_READS[command.name], words)
+        user.check(INTERNAL_READS[command.name], arguments)
     elif command.name not in WITHOUT_RULES and "no_auth" not in command.flags:
-        user.check(command, words)
+        user.check(command, arguments)
     if command.name == "quorate.ask":  # the other member may be behind
-        question = words[2:]
+        question = arguments[2:]
         user.check(find_command(question, parser.level), question)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
-from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, Dates
+from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, WallClocks
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
@@ -64,7 +64,7 @@ class ClusterLevel:
         self.levels = levels
         self.is_latest = False
         self.started_at = now
-        self.dates = Dates(replica)
+        self.dates = WallClocks(replica)
         self.dates.read(replica.raft.me, date_ms, now)
         self._announced: dict[NodeId, Levels] = {replica.raft.me: levels}
         self._was_written_to = False

@@ -40,17 +40,17 @@ class OrderStamps:
         """Returns a stamp; an empty one if this node does not lead."""
         return f"{self._state}/{self._info.read_monotonic_us()}" if self._raft.is_leader else ""
 
-    def checked(self, words: list[bytes]) -> list[bytes]:
+    def checked(self, arguments: list[bytes]) -> list[bytes]:
         """Returns an order without its stamp.
 
         Raises:
             CommandError: this node leads, and the stamp is not valid any more.
         """
-        if len(words) < 4 or words[-2].upper() != b"STAMP":
-            return words
+        if len(arguments) < 4 or arguments[-2].upper() != b"STAMP":
+            return arguments
         if self._raft.is_leader:  # else the order itself is refused, with the leader's address
-            self._check(words[-1])
-        return words[:-2]
+            self._check(arguments[-1])
+        return arguments[:-2]
 
     def _check(self, stamp: bytes) -> None:
         state, _, issued = stamp.rpartition(b"/")

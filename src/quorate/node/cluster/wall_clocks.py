@@ -51,7 +51,7 @@ class _DateReading(NamedTuple):
     calendar: Calendar
 
 
-class Dates:
+class WallClocks:
     """Keeps each clock as its difference from the monotonic clock of this server.
 
     If this server's own clock jumps, it was set, or the machine was suspended and its monotonic

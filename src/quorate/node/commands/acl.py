@@ -44,17 +44,17 @@ _HELP = {
 }
 
 
-def change_users(words: Arguments, state: ConnectionState, known: KnownUsers) -> Write:
+def change_users(arguments: Arguments, state: ConnectionState, known: KnownUsers) -> Write:
     """Returns the write for one of `CHANGES` on a connection with this state.
 
     It is tried first, so that a password in a misspelt rule reaches no log.
     """
-    if len(words) < 3:
-        raise _wrong_number(words[1])
+    if len(arguments) < 3:
+        raise _wrong_number(arguments[1])
     change = (
-        SetUser(state.user, words[2], prepare_rules(words[3:]))
-        if words[1].upper() == b"SETUSER"
-        else DeleteUsers(state.user, words[2:])
+        SetUser(state.user, arguments[2], prepare_rules(arguments[3:]))
+        if arguments[1].upper() == b"SETUSER"
+        else DeleteUsers(state.user, arguments[2:])
     )
     changed, _ = apply_change(known.users, change, check_name)
     if changed.is_open and known.has_admin_password:
@@ -98,8 +98,8 @@ def acl(
             return _without_users(words, parser.level)
 
 
-def _without_users(words: Arguments, level: int) -> Reply:
-    match [words[1].upper(), *words[2:]]:
+def _without_users(arguments: Arguments, level: int) -> Reply:
+    match [arguments[1].upper(), *arguments[2:]]:
         case [b"CAT"]:
             return CATEGORIES
         case [b"CAT", category]:
@@ -114,16 +114,16 @@ def _without_users(words: Arguments, level: int) -> Reply:
             return help_on("ACL", _HELP)
         case [b"CAT" | b"GENPASS" | b"LOG", *_]:
             raise CommandError(
-                f"unknown subcommand or wrong number of arguments for '{printable(words[1])}'. Try "
-                f"ACL HELP."
+                f"unknown subcommand or wrong number of arguments for '{printable(arguments[1])}'. "
+                f"Try ACL HELP."
             )
         case [
             b"DRYRUN" | b"GETUSER" | b"HELP" | b"LIST" | b"LOAD" | b"SAVE" | b"USERS" | b"WHOAMI",
             *_,
         ]:
-            raise _wrong_number(words[1])
+            raise _wrong_number(arguments[1])
         case _:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try ACL HELP.")
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try ACL HELP.")
 
 
 def _wrong_number(subcommand: bytes) -> CommandError:
@@ -164,15 +164,15 @@ def _rules_of(selector: Selector) -> bytes:
     return b" ".join(filter(None, (rules["keys"], reset, rules["channels"], rules["commands"])))
 
 
-def _dry_run(users: Users, name: bytes, words: Arguments, parser: Parser) -> Reply:
-    user, command = users.by_name.get(name), commands_at(parser.level).get(words[0].upper())
+def _dry_run(users: Users, name: bytes, arguments: Arguments, parser: Parser) -> Reply:
+    user, command = users.by_name.get(name), commands_at(parser.level).get(arguments[0].upper())
     if user is None:
         raise CommandError(f"User '{printable(name)}' not found")
-    if command is None or has_unknown_subcommand(command, words):
-        raise CommandError(f"Command '{printable(words[0])}' not found")
-    command.syntax.check_length(words)
+    if command is None or has_unknown_subcommand(command, arguments):
+        raise CommandError(f"Command '{printable(arguments[0])}' not found")
+    command.syntax.check_length(arguments)
     try:
-        check_call(user, command, [words[0].upper(), *words[1:]], parser)
+        check_call(user, command, [arguments[0].upper(), *arguments[1:]], parser)
     except DeniedError as denial:
         if denial.key is None:
             return denial.text

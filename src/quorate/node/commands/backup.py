@@ -115,17 +115,17 @@ class Backups:
     # ------------------------------------------------------------------ commands
 
     def begin(
-        self, connection: Connection, words: list[bytes], check: Callable[[], None]
+        self, connection: Connection, arguments: list[bytes], check: Callable[[], None]
     ) -> Read | None:
         """Returns the read of a `BEGIN`; None for any other call.
 
         Args:
             connection: where the call came from.
-            words: the call.
+            arguments: the call.
             check: raises `CommandError` unless the user may take a backup. It is called after the
                 read, when this node knows the present users.
         """
-        if words[1].upper() != b"BEGIN":
+        if arguments[1].upper() != b"BEGIN":
             return None
         return Read(EMPTY_QUERY, partial(self._begin_confirmed, connection, check))
 
@@ -146,19 +146,19 @@ class Backups:
             self._replica.request_snapshot()
         return OK
 
-    def hold_for_piece(self, connection: Connection, words: list[bytes], now: int) -> bool:
+    def hold_for_piece(self, connection: Connection, arguments: list[bytes], now: int) -> bool:
         """Holds a connection if it asks for a piece that is not here; returns whether it has."""
         download = self._download_of(connection)
         if download is None or download.pieces or not download.is_fetching:
             return False
-        if words[1].upper() != b"READ":
+        if arguments[1].upper() != b"READ":
             return False
         self.deadline = now + IDLE_US
-        return self._holds.delay(connection, self.deadline, is_stranger=False)
+        return self._holds.delay(connection, self.deadline, is_unauthenticated=False)
 
-    def answer(self, connection: Connection, words: list[bytes], now: int) -> Reply:
+    def answer(self, connection: Connection, arguments: list[bytes], now: int) -> Reply:
         """Executes `PROGRESS` or `READ`."""
-        subcommand = words[1].upper()
+        subcommand = arguments[1].upper()
         if subcommand not in {b"PROGRESS", b"READ"}:
             return ErrorReply("ERR", "QUORATE.BACKUP has the subcommands BEGIN, PROGRESS and READ")
         download = self._download_of(connection)

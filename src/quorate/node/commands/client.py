@@ -173,9 +173,9 @@ def _id(word: bytes) -> int:
     return int(word)
 
 
-def _set(state: ConnectionState, subcommand: bytes, words: Arguments) -> Reply:
+def _set(state: ConnectionState, subcommand: bytes, arguments: Arguments) -> Reply:
     """Executes what concerns only the state of the connection."""
-    match subcommand, words[2:]:
+    match subcommand, arguments[2:]:
         case b"GETNAME", _:
             return state.name or None
         case b"SETNAME", [name]:
@@ -191,7 +191,7 @@ def _set(state: ConnectionState, subcommand: bytes, words: Arguments) -> Reply:
         case b"REPLY", [mode]:
             _set_replies(mode, state)
         case _:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try CLIENT HELP.")
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try CLIENT HELP.")
     return OK
 
 

@@ -25,15 +25,15 @@ _HELP = {
 }
 
 
-def describe_commands(words: Arguments, level: int, protocol: RespVersion) -> bytes:
+def describe_commands(arguments: Arguments, level: int, protocol: RespVersion) -> bytes:
     """Returns the encoded reply to a `COMMAND ...`.
 
     Args:
-        words: the call.
+        arguments: the call.
         level: of the cluster.
         protocol: of the reply.
     """
-    match [word.upper() for word in words[1:]]:
+    match [word.upper() for word in arguments[1:]]:
         case [] | [b"INFO"]:
             return encode_array(list(_descriptions(level).values()))
         case [b"COUNT"]:
@@ -51,7 +51,7 @@ def describe_commands(words: Arguments, level: int, protocol: RespVersion) -> by
             known = [name for name in names if name in _descriptions(level)]
             return encode_reply(_docs(known, level), protocol)
         case _:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try COMMAND HELP.")
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try COMMAND HELP.")
 
 
 # Encoded once, because a client can request all of them with a few bytes.

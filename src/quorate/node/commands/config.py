@@ -62,14 +62,14 @@ def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> 
 
 
 def config(
-    words: Arguments, limits: NodeLimits, level: int, figures: Figures, meter: Meter
+    arguments: Arguments, limits: NodeLimits, level: int, figures: Figures, meter: Meter
 ) -> Reply:
     """Executes `CONFIG GET`, and `CONFIG SET` of the meter's settings and of what is so already."""
     settings = _settings(limits, level, figures.max_memory, meter)
     if level >= WORK_LEVEL:
         settings["max-work-ms"] = str(figures.max_work_ms)
         settings["compare-period-s"] = str(figures.compare_period_s)
-    match [words[1].upper(), *words[2:]]:
+    match [arguments[1].upper(), *arguments[2:]]:
         case [b"GET", _, *more] if len(more) >= _MAX_PATTERNS:
             raise CommandError(f"CONFIG GET takes up to {_MAX_PATTERNS} patterns")
         case [b"GET", first, *more]:
@@ -79,8 +79,8 @@ def config(
                 for name, value in settings.items()
                 if any(glob_matches(pattern, name.encode()) for pattern in patterns)
             }
-        case [b"SET", _, _, *_] if len(words) % 2 == 0:
-            _set(settings, words, meter)
+        case [b"SET", _, _, *_] if len(arguments) % 2 == 0:
+            _set(settings, arguments, meter)
             return OK
         case [b"HELP"]:
             return help_on("CONFIG", _HELP)
@@ -90,22 +90,22 @@ def config(
             subcommand = known.decode().lower()
             raise CommandError(f"wrong number of arguments for 'config|{subcommand}' command")
         case _:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try CONFIG HELP.")
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try CONFIG HELP.")
 
 
-def check_requirepass(words: Arguments, *, is_open: bool) -> None:
+def check_requirepass(arguments: Arguments, *, is_open: bool) -> None:
     """Refuses a `CONFIG SET` by which Redis would set or remove the password of `default`."""
-    if words[1].upper() == b"SET":
-        for name, value in zip(words[2::2], words[3::2], strict=False):
+    if arguments[1].upper() == b"SET":
+        for name, value in zip(arguments[2::2], arguments[3::2], strict=False):
             if name.lower() == b"requirepass" and (value or not is_open):
                 rules = "resetpass >PASSWORD" if value else "nopass"
                 raise CommandError(f"change the password with ACL SETUSER default {rules}")
 
 
-def _set(settings: dict[str, str], words: Arguments, meter: Meter) -> None:
+def _set(settings: dict[str, str], arguments: Arguments, meter: Meter) -> None:
     """Changes all settings of a call, or none."""
     numbers: dict[str, int] = {}
-    for name, value in zip(words[2::2], words[3::2], strict=True):
+    for name, value in zip(arguments[2::2], arguments[3::2], strict=True):
         setting = printable(name).lower()
         if setting not in _RANGES:
             _check(settings, name, value)

@@ -11,7 +11,7 @@ from quorate.protocol.replies import Reply
 from quorate.replica.replicated_state import ReplicatedState
 
 
-def debug_subcommand(words: list[bytes], *, is_enabled: bool) -> bytes:
+def debug_subcommand(arguments: list[bytes], *, is_enabled: bool) -> bytes:
     """Returns `SLEEP` or `STATE`.
 
     Raises:
@@ -21,8 +21,8 @@ def debug_subcommand(words: list[bytes], *, is_enabled: bool) -> bytes:
         raise CommandError(
             "DEBUG command not allowed. For tests, start the node with --enable-debug-command"
         )
-    subcommand = words[1].upper()
-    if (subcommand, len(words)) not in {(b"SLEEP", 3), (b"STATE", 2)}:
+    subcommand = arguments[1].upper()
+    if (subcommand, len(arguments)) not in {(b"SLEEP", 3), (b"STATE", 2)}:
         raise CommandError("DEBUG has two subcommands: SLEEP <seconds>, and STATE")
     return subcommand
 

@@ -8,7 +8,7 @@ The node executes the command afterwards, and puts its reply in place of the `PO
 from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
-from quorate.node.connections.connection import Slot
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.encoded_replies import end_of_replies
 from quorate.node.connections.transactions import Queue
 from quorate.node.requests.results import UNKNOWN
@@ -23,7 +23,7 @@ class LocalCalls:
         queue: the transaction.
     """
 
-    def __init__(self, slot: Slot, queue: Queue) -> None:
+    def __init__(self, slot: ReplySlot, queue: Queue) -> None:
         self.slot = slot
         self._calls = queue.local_calls
         self._length = queue.calls.count
@@ -53,7 +53,7 @@ class LocalCalls:
             return
         parts: list[bytes] = []
         copied, end, passed, size = 0, reply.index(b"\n") + 1, 0, 0
-        for position, database, words in self._calls:
+        for position, database, arguments in self._calls:
             begin = end_of_replies(reply, end, position - passed)
             end, passed = end_of_replies(reply, begin, 1), position + 1
             connection.state.database = database
@@ -62,7 +62,7 @@ class LocalCalls:
                 local = encode_error("ERR", text)
             else:
                 try:
-                    local = execute(words)
+                    local = execute(arguments)
                 except CommandError as error:
                     local = encode_error(error.code, error.text)
             size += len(local)

@@ -33,10 +33,10 @@ _GRAPH_COLUMNS = 80
 _GRAPH_ROWS = 4
 
 
-def latency(words: Arguments, meter: Meter, now: int) -> Reply:
+def latency(arguments: Arguments, meter: Meter, now: int) -> Reply:
     """Executes the command."""
     events = meter.events
-    match [words[1].upper(), *words[2:]]:
+    match [arguments[1].upper(), *arguments[2:]]:
         case [b"LATEST"]:
             return [
                 [name, *each.samples[-1], each.longest_ms] for name, each in events.series.items()
@@ -68,7 +68,7 @@ def latency(words: Arguments, meter: Meter, now: int) -> Reply:
             name = known.decode().lower()
             raise CommandError(f"wrong number of arguments for 'latency|{name}' command")
         case _:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try LATENCY HELP.")
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try LATENCY HELP.")
 
 
 def _distribution(histogram: Histogram) -> Reply:

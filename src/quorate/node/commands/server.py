@@ -54,13 +54,13 @@ class ServerCommands:
         self._measured: tuple[NodeView, str] | None = None  # the last reply to `QUORATE.METRICS`
 
     def execute(
-        self, name: str, words: Arguments, look: Callable[[], NodeView], now: int, *, level: int
+        self, name: str, arguments: Arguments, look: Callable[[], NodeView], now: int, *, level: int
     ) -> Reply:
         """Executes a command.
 
         Args:
             name: of the command, in lower case.
-            words: the call.
+            arguments: the call.
             look: describes the node.
             now: the present time.
             level: of the cluster.
@@ -70,26 +70,26 @@ class ServerCommands:
         """
         match name:
             case "info":
-                return self._info(look(), now, words[1:])
+                return self._info(look(), now, arguments[1:])
             case "config":
-                return self._config(words, level)
+                return self._config(arguments, level)
             case "slowlog":
-                return self.meter.slow_log.execute(words)
+                return self.meter.slow_log.execute(arguments)
             case "latency":
-                return latency(words, self.meter, now)
+                return latency(arguments, self.meter, now)
             case "time":
                 date_ms = self._level.date_ms(now)
                 return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
             case "bgsave":
-                return self._bgsave(words, look().status)
+                return self._bgsave(arguments, look().status)
             case "lastsave":
                 return self._saved_s(look().status, now)
             case "wait":
-                return self._wait(words)
+                return self._wait(arguments)
             case "role":
                 return role(self._overview, self._replica.raft.commit_index)
             case "sentinel":
-                return sentinel(words, self._overview)
+                return sentinel(arguments, self._overview)
             case _:
                 raise AssertionError(f"{name} has no implementation")
 
@@ -126,18 +126,18 @@ class ServerCommands:
             self._measured = view, describe_metrics(sources)
         return self._measured[1]
 
-    def _config(self, words: Arguments, level: int) -> Reply:
-        if [word.upper() for word in words[1:]] != [b"RESETSTAT"]:
-            return config(words, self._limits, level, self._overview.figures, self.meter)
+    def _config(self, arguments: Arguments, level: int) -> Reply:
+        if [word.upper() for word in arguments[1:]] != [b"RESETSTAT"]:
+            return config(arguments, self._limits, level, self._overview.figures, self.meter)
         self.statistics.reset()
         self.meter.reset_commands()
         return OK
 
-    def _wait(self, words: Arguments) -> int:
+    def _wait(self, arguments: Arguments) -> int:
         """Returns how many other servers have every write that was answered."""
-        parse_integer(words[1])
+        parse_integer(arguments[1])
         try:
-            timeout = parse_integer(words[2])
+            timeout = parse_integer(arguments[2])
         except CommandError:
             raise CommandError("timeout is not an integer or out of range") from None
         if timeout < 0:
@@ -146,10 +146,10 @@ class ServerCommands:
 
     # ------------------------------------------------------------------ snapshots
 
-    def _bgsave(self, words: Arguments, status: NodeStatus) -> Reply:
+    def _bgsave(self, arguments: Arguments, status: NodeStatus) -> Reply:
         """Requests a snapshot, in the words of Redis."""
-        is_scheduled = [word.upper() for word in words[1:]] == [b"SCHEDULE"]
-        if len(words) > 1 and not is_scheduled:
+        is_scheduled = [word.upper() for word in arguments[1:]] == [b"SCHEDULE"]
+        if len(arguments) > 1 and not is_scheduled:
             raise CommandError("syntax error")
         if status.snapshot_taking is not None and not is_scheduled:
             raise CommandError("Background save already in progress")

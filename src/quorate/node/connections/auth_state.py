@@ -1,7 +1,7 @@
 """What the guard remembers of one connection. Unlike `ConnectionState`, it outlasts `RESET`."""
 
 
-class Clearance:
+class AuthState:
     """Requests are named by their number in the connection (`Connection.request_number`).
 
     A read index counts only for the requests that had arrived when the node asked for it.

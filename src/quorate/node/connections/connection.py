@@ -12,33 +12,33 @@ from collections import deque
 from typing import Final
 
 from quorate.kv.table.definition import Command
-from quorate.node.connections.auth_state import Clearance
+from quorate.node.connections.auth_state import AuthState
 from quorate.node.connections.error_counts import ErrorCounts
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.request_sizes import ANSWER_BYTES
 from quorate.node.connections.requests import (
-    Call,
     Immediate,
-    Question,
     Read,
     ReadBeforeWrite,
+    RelayedCommand,
     Request,
+    SessionOperation,
     Write,
 )
-from quorate.node.connections.shown_words import shown_words
+from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
 
 RequestKind = type[Request | ReadBeforeWrite | Immediate]
-KeptWords = list[bytes] | tuple[bytes, ...]
-"""A call for the slow log: the list as it arrived, or the `shown_words` of a large one."""
+KeptArguments = list[bytes] | tuple[bytes, ...]
+"""A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
 
 
-class Slot:
+class ReplySlot:
     """The place of one reply, or several, in the order of a connection's replies.
 
     Attributes:
@@ -56,10 +56,11 @@ class Slot:
         reply: encoded, once it is known.
         command: of the first request; None if the time until the reply is not measured.
         other_commands: of the further requests that are not calls of `command`.
-        words: for the slow log.
+        arguments: for the slow log.
     """
 
     __slots__ = (
+        "arguments",
         "arrived_at",
         "command",
         "connection",
@@ -72,7 +73,6 @@ class Slot:
         "reply",
         "requests",
         "size",
-        "words",
     )
 
     def __init__(
@@ -90,9 +90,9 @@ class Slot:
         self.reply: bytes | None = None
         self.command: Command | None = None
         self.other_commands: list[Command] | None = None
-        self.words: KeptWords | None = None
+        self.arguments: KeptArguments | None = None
 
-    def measure(self, command: Command, words: list[bytes], size: int) -> None:
+    def measure(self, command: Command, arguments: list[bytes], size: int) -> None:
         """Notes the call that the newest request is, and how much memory that takes up."""
         if self.command is None:
             self.command = command
@@ -104,7 +104,7 @@ class Slot:
             self.other_commands.append(command)
             if not command.may_take_long:  # otherwise the slow log should show this call
                 return
-        self.words = words if size <= _MAX_KEPT_BYTES else shown_words(words)
+        self.arguments = arguments if size <= _MAX_KEPT_BYTES else shown_arguments(arguments)
 
     def command_names(self) -> str:
         """Returns the name of its command, or the first few names of its commands."""
@@ -121,10 +121,10 @@ class Answers:
 
     def __init__(self) -> None:
         self.errors = ErrorCounts()
-        self.slots: list[Slot] = []
+        self.slots: list[ReplySlot] = []
         self.refused: list[tuple[Connection, str, list[str]]] = []
 
-    def add(self, slot: Slot, reply: bytes) -> None:
+    def add(self, slot: ReplySlot, reply: bytes) -> None:
         if slot.kind is not Immediate:
             limits = self.errors.look_at(reply, slot.requests, is_read=slot.kind is Read)
             if limits:
@@ -168,7 +168,7 @@ class Connection:
         hold: while this is not 0, neither; see `holds`.
         is_throttled: whether the first request of the backlog waits in `slow_writes`.
         received: how many requests have arrived.
-        clearance: belongs to the guard.
+        auth: belongs to the guard.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
     """
@@ -185,9 +185,9 @@ class Connection:
         "active_at",
         "addresses",
         "answered_at",
+        "auth",
         "awaited",
         "backlog",
-        "clearance",
         "closing",
         "command",
         "final_reply",
@@ -228,26 +228,26 @@ class Connection:
         self.parser = RequestParser(limits.request)
         self.unread: deque[list[bytes]] = deque()
         self.final_reply: bytes | None = None
-        self.backlog: deque[tuple[Request, Slot]] = deque()
+        self.backlog: deque[tuple[Request, ReplySlot]] = deque()
         self.running: dict[RequestKind, int] = dict.fromkeys(
-            (Read, ReadBeforeWrite, Write, Call, Question), 0
+            (Read, ReadBeforeWrite, Write, SessionOperation, RelayedCommand), 0
         )
         self.written_bytes = 0
         self.reserved_bytes = 0
         self.pending_bytes = 0
         self.is_writable = True
         self.is_incomplete = False
-        self.awaited: Slot | None = None
+        self.awaited: ReplySlot | None = None
         self.hold = 0
         self.is_throttled = False
         self.received = 0
-        self.clearance = Clearance()
+        self.auth = AuthState()
         self.closing = False
         self.is_gone = False
         self._limits = limits
         self._memory = memory
         self._answers = answers
-        self._slots: deque[Slot] = deque()
+        self._slots: deque[ReplySlot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
         self._sendable_bytes = 0
@@ -330,7 +330,7 @@ class Connection:
     @property
     def has_present_users(self) -> bool:
         """Whether the node knows all changes of the users from before that request arrived."""
-        return self.request_number <= self.clearance.present_for
+        return self.request_number <= self.auth.present_for
 
     def may_begin(self, request: Request) -> bool:
         """Whether this request, which has its slot, does not have to wait for earlier ones.
@@ -343,9 +343,9 @@ class Connection:
             return True  # the slot is its own
         running = self.running
         if isinstance(request, Write):
-            return not running[Read] and not running[Call]
+            return not running[Read] and not running[SessionOperation]
         if isinstance(request, Read):
-            return not running[Write] and not running[Call]
+            return not running[Write] and not running[SessionOperation]
         return not running[Write]
 
     def leading_reads(self) -> tuple[int, bool]:
@@ -356,9 +356,9 @@ class Connection:
                 return count, is_plain and self.may_begin(request)
         return len(self.backlog), False
 
-    def new_slot(self, request: Request, *, size: int, now: int) -> Slot:
+    def new_slot(self, request: Request, *, size: int, now: int) -> ReplySlot:
         """Adds a slot for the reply to a request."""
-        slot = Slot(self, type(request), size, now, now + self._limits.command_timeout_us)
+        slot = ReplySlot(self, type(request), size, now, now + self._limits.command_timeout_us)
         self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += size
@@ -366,11 +366,11 @@ class Connection:
         return slot
 
     @property
-    def last_slot(self) -> Slot | None:
+    def last_slot(self) -> ReplySlot | None:
         """The newest slot; None if nothing is unanswered."""
         return self._slots[-1] if self._slots else None
 
-    def enlarge(self, slot: Slot, size: int) -> None:
+    def enlarge(self, slot: ReplySlot, size: int) -> None:
         """Adds another request to a slot."""
         slot.requests += 1
         slot.size += size
@@ -378,13 +378,13 @@ class Connection:
         self.pending_bytes += size
         self._memory.pending_bytes += size
 
-    def begin(self, slot: Slot) -> None:
+    def begin(self, slot: ReplySlot) -> None:
         """Counts the request of this slot as running."""
         self.running[slot.kind] += 1
 
     # ------------------------------------------------------------------ replies
 
-    def settle(self, slot: Slot) -> None:
+    def settle(self, slot: ReplySlot) -> None:
         """Takes in the reply to a running request."""
         assert slot.reply is not None
         if slot.is_muted:
@@ -393,7 +393,7 @@ class Connection:
         self.running[slot.kind] -= 1
         self._add_reply(len(slot.reply))
 
-    def take_only_reply(self, slot: Slot) -> bytes | None:
+    def take_only_reply(self, slot: ReplySlot) -> bytes | None:
         """Returns the reply to the only request, to be sent at once; None if there is more to do.
 
         Does the work of `settle` and `take_output` in a third of the time. Most clients have one
@@ -421,7 +421,7 @@ class Connection:
         return reply
 
     @property
-    def only_ready_read(self) -> Slot | None:
+    def only_ready_read(self) -> ReplySlot | None:
         """The only request, if it is a read that can be answered, and there is nothing else."""
         if len(self._slots) != 1 or self.unread or self._output or self.closing:
             return None
@@ -448,20 +448,20 @@ class Connection:
             self._output.append(reply)
             self._unblock(len(reply))
             return
-        slot = Slot(self, Immediate, ANSWER_BYTES, 0, 0)
+        slot = ReplySlot(self, Immediate, ANSWER_BYTES, 0, 0)
         slot.reply = reply
         self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += ANSWER_BYTES
         self._memory.pending_bytes += ANSWER_BYTES
 
-    def measure_answer(self, command: Command, words: list[bytes], size: int, now: int) -> None:
+    def measure_answer(self, command: Command, arguments: list[bytes], size: int, now: int) -> None:
         """Has a call measured that this node has executed alone, until the end of the turn."""
-        slot = Slot(self, Immediate, 0, now, 0)
-        slot.measure(command, words, size)
+        slot = ReplySlot(self, Immediate, 0, now, 0)
+        slot.measure(command, arguments, size)
         self._answers.slots.append(slot)
 
-    def next_ready_read(self) -> Slot | None:
+    def next_ready_read(self) -> ReplySlot | None:
         """Returns the next read to answer, if it is ready and everything before it is answered."""
         self._collect()
         return self._slots[0] if self._slots and self._slots[0].read is not None else None
@@ -505,7 +505,7 @@ class Connection:
 
     # ------------------------------------------------------------------ the end
 
-    def slots_not_running(self) -> list[Slot]:
+    def slots_not_running(self) -> list[ReplySlot]:
         """Returns the slots whose memory no later event would release after a disconnect."""
         settled = [
             slot

@@ -10,11 +10,11 @@ import msgspec
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.collection import COLLECTIONS_LEVEL
-from quorate.kv.formats.entries import Request, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command
 from quorate.kv.transactions import TRANSACTED
-from quorate.node.connections.request_sizes import PART_WORDS
+from quorate.node.connections.request_sizes import PART_ARGUMENTS
 from quorate.node.connections.requests import Write, cost_keys_of
 from quorate.slices import in_parts
 
@@ -55,20 +55,20 @@ class EncodedCalls:
         """About how much memory all this takes."""
         return len(self._encoded) + self._answered_bytes
 
-    def add(self, database: int, words: list[bytes]) -> None:
+    def add(self, database: int, arguments: list[bytes]) -> None:
         """Adds a call that was checked."""
         self.count += 1
-        if len(words) <= PART_WORDS:
-            _encoder.encode_into((database, words), self._encoded, -1)
+        if len(arguments) <= PART_ARGUMENTS:
+            _encoder.encode_into((database, arguments), self._encoded, -1)
         else:
             self._encoded += _encoder.encode((database, []))[:-1]
-            _append_words(self._encoded, words)
-        command = TRANSACTED[words[0]]
+            _append_words(self._encoded, arguments)
+        command = TRANSACTED[arguments[0]]
         if len(self._cost_keys) < _MAX_COST_KEYS:
-            self._cost_keys += cost_keys_of(command, words)
+            self._cost_keys += cost_keys_of(command, arguments)
         answered = self._answered.setdefault(database, [])
         if self._answered_count < MAX_MEASURED_KEYS:
-            for key in _answered_keys(command, words):
+            for key in _answered_keys(command, arguments):
                 answered.append(key)
                 self._answered_count += 1
                 self._answered_bytes += 48 + len(key)
@@ -86,16 +86,16 @@ class EncodedCalls:
         return [query for query in queries[1:] if query is not None]
 
 
-def encode_long_write(database: int, user: str, words: list[bytes]) -> bytes:
-    """Encodes a `Request` in parts."""
-    encoded = bytearray(encode_request(Request(database, user, []))[:-1])
-    _append_words(encoded, words)
+def encode_long_write(database: int, user: str, arguments: list[bytes]) -> bytes:
+    """Encodes a `LoggedCommand` in parts."""
+    encoded = bytearray(encode_request(LoggedCommand(database, user, []))[:-1])
+    _append_words(encoded, arguments)
     return bytes(encoded)
 
 
-def _append_words(encoded: bytearray, words: list[bytes]) -> None:
-    encoded.extend(_array_header(len(words)))
-    for part in in_parts(words, PART_WORDS):
+def _append_words(encoded: bytearray, arguments: list[bytes]) -> None:
+    encoded.extend(_array_header(len(arguments)))
+    for part in in_parts(arguments, PART_ARGUMENTS):
         header = _array_header(len(part))
         encoded.extend(memoryview(_encoder.encode(part))[len(header) :])
 
@@ -112,9 +112,9 @@ def _array_header(length: int) -> bytes:
 def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
     """Returns a query for about how many bytes of values calls on one database will answer with."""
     keys: list[bytes] = []
-    for _, words in calls:
+    for _, arguments in calls:
         if len(keys) < MAX_MEASURED_KEYS:
-            keys += _answered_keys(TRANSACTED[words[0]], words)
+            keys += _answered_keys(TRANSACTED[arguments[0]], arguments)
     return _length_of(calls[0][0], keys) if keys else None
 
 
@@ -122,13 +122,13 @@ def _length_of(database: int, keys: list[bytes] | None) -> Query | None:
     return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *keys], database) if keys else None
 
 
-def _answered_keys(command: Command, words: list[bytes]) -> list[bytes]:
+def _answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
     """Returns the keys of which a call may answer with long values or many members."""
     if command.name in MOVING_WRITES or command.name in READING_WRITES:
-        return [words[1]]
+        return [arguments[1]]
     if command.is_write:
-        key = command.returned_key(words)
+        key = command.returned_key(arguments)
         return [] if key is None else [key]
     if command.level >= COLLECTIONS_LEVEL and not command.may_take_long:
         return []
-    return [key for key, _ in command.used_keys(words[:MAX_MEASURED_KEYS])]
+    return [key for key, _ in command.used_keys(arguments[:MAX_MEASURED_KEYS])]

@@ -18,8 +18,8 @@ class LongRequest:
         kept_bytes: the least memory of the request.
     """
 
-    def __init__(self, job: Callable[[], None], words: int, timer: SliceTimer | None) -> None:
-        self.kept_bytes = ARGUMENT_BYTES * words
+    def __init__(self, job: Callable[[], None], arguments: int, timer: SliceTimer | None) -> None:
+        self.kept_bytes = ARGUMENT_BYTES * arguments
         self.begin: Callable[..., None] | None = None
         self._job = job
         self._slicer = Slicer(timer)

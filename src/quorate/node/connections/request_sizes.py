@@ -14,17 +14,17 @@ It covers the place in the order of replies, the deadline and the submission.
 ANSWER_BYTES = 150
 """Measured memory of a reply that waits for earlier replies, without its own bytes."""
 
-MANY_WORDS: Final = 4_096
+MANY_ARGUMENTS: Final = 4_096
 """A request with more words is checked over several turns; see `long_requests`."""
-PART_WORDS: Final = 65_536
+PART_ARGUMENTS: Final = 65_536
 """Built-in functions go through this many words in a few milliseconds."""
 
 
 def pending_bytes(arguments: list[bytes]) -> int:
     """Estimates how many bytes a request takes up until it is answered."""
     size = REQUEST_BYTES + ARGUMENT_BYTES * len(arguments)
-    if len(arguments) > MANY_WORDS:
-        for part in in_parts(arguments, PART_WORDS):
+    if len(arguments) > MANY_ARGUMENTS:
+        for part in in_parts(arguments, PART_ARGUMENTS):
             size += sum(map(len, part))
         return size
     for argument in arguments:
@@ -32,8 +32,8 @@ def pending_bytes(arguments: list[bytes]) -> int:
     return size
 
 
-def longest_word(words: list[bytes]) -> int:
+def longest_argument(arguments: list[bytes]) -> int:
     """Returns its length; 0 if there is none."""
-    if len(words) <= PART_WORDS:
-        return max(map(len, words), default=0)
-    return max([max(map(len, part)) for part in in_parts(words, PART_WORDS)])
+    if len(arguments) <= PART_ARGUMENTS:
+        return max(map(len, arguments), default=0)
+    return max([max(map(len, part)) for part in in_parts(arguments, PART_ARGUMENTS)])

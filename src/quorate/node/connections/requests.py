@@ -23,13 +23,13 @@ def printable(argument: bytes, longest: int = 128) -> str:
     return argument[:longest].decode("utf-8", "replace")
 
 
-def cost_keys_of(command: Command, words: list[bytes]) -> tuple[int, ...]:
+def cost_keys_of(command: Command, arguments: list[bytes]) -> tuple[int, ...]:
     """Returns the key in `ScriptNotes.estimates` of a call that may take long; else nothing."""
     if not command.is_scripting:
         return (command.cost_key,) if command.cost_key else ()
     if command.name not in {"function", "script"}:
-        return (cost_key(words[1], words[3:]),)
-    compiles = command.name == "function" or words[1].upper() == b"LOAD"
+        return (cost_key(arguments[1], arguments[3:]),)
+    compiles = command.name == "function" or arguments[1].upper() == b"LOAD"
     return (_NEVER_ESTIMATED,) if compiles else ()
 
 
@@ -85,7 +85,7 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     cost_keys: tuple[int, ...] = ()
 
 
-class Call(msgspec.Struct, frozen=True, gc=False):
+class SessionOperation(msgspec.Struct, frozen=True, gc=False):
     """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
 
     Attributes:
@@ -103,7 +103,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     cost_keys: tuple[int, ...] = ()
 
 
-class Question(msgspec.Struct, frozen=True, gc=False):
+class RelayedCommand(msgspec.Struct, frozen=True, gc=False):
     """A command that another member answers.
 
     Attributes:
@@ -119,5 +119,5 @@ class Question(msgspec.Struct, frozen=True, gc=False):
     login: tuple[bytes, bytes] | None = None
 
 
-Request = Read | Write | Call | Question
+Request = Read | Write | SessionOperation | RelayedCommand
 """A command that needs other servers, unlike an `Immediate` answer."""

@@ -26,7 +26,7 @@ WATCHED_BYTES = 300
 _NOT_SUPPORTED = "transactions are not supported"
 _ABORTED = "Transaction discarded because of previous errors"
 
-MANY_READ_WORDS = 1_000
+MANY_READ_ARGUMENTS = 1_000
 """A read with more words may take long."""
 
 _NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WATCH"})
@@ -68,13 +68,13 @@ class Queue:
         """Returns queries for the length of the reply in each database but the first."""
         return self.calls.lengths_in_other_databases()
 
-    def takes(self, words: list[bytes]) -> bool:
+    def takes(self, arguments: list[bytes]) -> bool:
         """Whether a command belongs to the transaction.
 
         Raises:
             CommandError: the cluster has no transactions.
         """
-        if words[0].upper() in _NOT_QUEUED:
+        if arguments[0].upper() in _NOT_QUEUED:
             return False
         if not self.is_supported:
             self.failure = f"{_ABORTED}: {_NOT_SUPPORTED}, and nothing of it was executed"
@@ -113,7 +113,7 @@ class TransactionState:
 
     # ------------------------------------------------------------------ requests
 
-    def watch(self, database: int, words: list[bytes], user: str) -> Read:
+    def watch(self, database: int, arguments: list[bytes], user: str) -> Read:
         """Returns the read by which `WATCH` learns how its keys are."""
         had_lost_watch, self.has_lost_watch = self.has_lost_watch, True
 
@@ -124,33 +124,33 @@ class TransactionState:
             for position, (index, exists) in enumerate(found, 1):
                 if position % PART_ITEMS == 0:
                     pause_point()
-                key = words[position]
+                key = arguments[position]
                 if (database, key) not in self.watched:
                     self.watched[database, key] = Watched(database, key, index, exists)
                     self.size += WATCHED_BYTES + len(key)
             return OK
 
-        query = Query(INTERNAL.commands[b"WATCH"], words, database, user=user)
-        return Read(query, note, may_take_long=len(words) > MANY_READ_WORDS)
+        query = Query(INTERNAL.commands[b"WATCH"], arguments, database, user=user)
+        return Read(query, note, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
 
-    def add(self, database: int | None, words: list[bytes], size: int) -> None:
+    def add(self, database: int | None, arguments: list[bytes], size: int) -> None:
         """Adds a command that was checked to the open transaction.
 
         Args:
             database: of the connection.
-            words: the command and its arguments.
+            arguments: the command and its arguments.
             size: of the command in memory.
         """
         queue = self.queue
         assert queue is not None
         database = queue.database_or(database)
-        if words[0] not in TRANSACTED:
-            queue.local_calls.append((queue.calls.count, database, words))
+        if arguments[0] not in TRANSACTED:
+            queue.local_calls.append((queue.calls.count, database, arguments))
             queue.local_bytes += size
-            words = [b"PING"]
-        elif words[0] == b"SELECT" and int(words[1]) != database:
-            database = queue.selected = int(words[1])
-        queue.calls.add(database or 0, words)
+            arguments = [b"PING"]
+        elif arguments[0] == b"SELECT" and int(arguments[1]) != database:
+            database = queue.selected = int(arguments[1])
+        queue.calls.add(database or 0, arguments)
         queue.size += size
         self.size += size
 

@@ -7,7 +7,7 @@ from quorate.node.connections.connection import Connection
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 
-MAX_WAITING_STRANGERS = 100
+MAX_WAITING_UNAUTHENTICATED = 100
 """Of clients without a login that wait as a penalty. Each one adds to the time of every turn."""
 _SPARE_DEADLINES = 1_000
 """Deadlines of released connections are removed when there are this many more than others."""
@@ -33,12 +33,12 @@ class Holds:
         self._last_number = 0
         self._strangers: set[int] = set()  # the numbers of those in `delay`
 
-    def delay(self, connection: Connection, until: int, *, is_stranger: bool) -> bool:
+    def delay(self, connection: Connection, until: int, *, is_unauthenticated: bool) -> bool:
         """Holds a connection until a time; returns False if too many strangers wait already."""
-        if is_stranger and len(self._strangers) >= MAX_WAITING_STRANGERS:
+        if is_unauthenticated and len(self._strangers) >= MAX_WAITING_UNAUTHENTICATED:
             return False
         self._hold(connection, until)
-        if is_stranger:
+        if is_unauthenticated:
             self._strangers.add(connection.hold)
         return True
 
@@ -62,7 +62,7 @@ class Holds:
         connection = self._held.get(-ticket)
         if connection is not None:
             if self._replica.raft.last_index > 1:
-                connection.clearance.present_for = connection.clearance.asked_for
+                connection.auth.present_for = connection.auth.asked_for
             self.release(connection)
 
     def deadline(self) -> int | None:

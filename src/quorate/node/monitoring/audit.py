@@ -20,14 +20,14 @@ _AUDITED = frozenset(
 _SHOWN_WORDS = 500
 
 
-def audit_lines(connection: Connection, command: Command, words: Arguments) -> list[str]:
+def audit_lines(connection: Connection, command: Command, arguments: Arguments) -> list[str]:
     """Returns the line for a call that this node has accepted, if it needs one."""
-    name = command.permission(words)[0]
-    if (printable(words[2]).lower() if name == "quorate.ask" else name) not in _AUDITED:
+    name = command.permission(arguments)[0]
+    if (printable(arguments[2]).lower() if name == "quorate.ask" else name) not in _AUDITED:
         return []
-    shown = [printable(word) for word in words[:_SHOWN_WORDS]]
+    shown = [printable(word) for word in arguments[:_SHOWN_WORDS]]
     if name == "acl|setuser":
-        shown[3:] = map(without_hash, prepare_rules(words[3:]))
+        shown[3:] = map(without_hash, prepare_rules(arguments[3:]))
     return [f"{describe_client(connection)} sent: {' '.join(map(_quoted, shown))}"]
 
 

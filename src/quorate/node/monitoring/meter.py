@@ -8,7 +8,7 @@ one reading of its clock. That reading comes after the turn, so it includes the 
 from typing import Final
 
 from quorate.kv.table.definition import Command
-from quorate.node.connections.connection import Answers, Slot
+from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.audit import describe_client
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.monitoring.histogram import Histogram
@@ -58,7 +58,7 @@ class Meter:
 
     # ------------------------------------------------------------------ commands
 
-    def replies_sent(self, slots: list[Slot], now: int) -> None:
+    def replies_sent(self, slots: list[ReplySlot], now: int) -> None:
         """Measures the commands of `GatewayReady.answered`, and empties that list.
 
         Calls of one command that a client has sent together are one observation.
@@ -80,7 +80,7 @@ class Meter:
         self._observe(first, requests, now)
         slots.clear()
 
-    def _observe(self, slot: Slot, requests: int, now: int) -> None:
+    def _observe(self, slot: ReplySlot, requests: int, now: int) -> None:
         if slot.command is None:
             return
         duration_us = now - slot.arrived_at
@@ -88,9 +88,9 @@ class Meter:
         if self.events.threshold_ms:
             self.events.note(COMMAND, duration_us=duration_us, date_us=self.date_us(now))
         is_slow = 0 <= self.slow_log.threshold_us <= duration_us
-        if is_slow and slot.words is not None and slot.command.name not in _POLLED:
+        if is_slow and slot.arguments is not None and slot.command.name not in _POLLED:
             self.slow_log.add(
-                slot.words, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
+                slot.arguments, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
             )
 
     def _histogram(self, command: Command) -> Histogram:

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Command
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.shown_words import shown_words
+from quorate.node.connections.shown_arguments import shown_arguments
 
 MAX_MONITORS: Final = 8
 MAX_MONITOR_BYTES: Final = 8 * 1024 * 1024
@@ -79,11 +79,13 @@ class Monitors:
         if self._monitors.pop(connection_id, None) is not None:
             self.count -= 1
 
-    def show(self, client: Connection, command: Command, words: list[bytes], date_us: int) -> None:
+    def show(
+        self, client: Connection, command: Command, arguments: list[bytes], date_us: int
+    ) -> None:
         """Queues the line for a call, unless it is one of `@admin`, which Redis hides too."""
-        if "admin" in command.permission(words)[1]:
+        if "admin" in command.permission(arguments)[1]:
             return
-        line = _line(client, words, date_us)
+        line = _line(client, arguments, date_us)
         for monitor in self._monitors.values():
             if monitor.size <= MAX_MONITOR_BYTES:  # otherwise `deliver` ends it
                 monitor.lines.append(line)
@@ -117,8 +119,8 @@ class Monitors:
         return ended
 
 
-def _line(client: Connection, words: list[bytes], date_us: int) -> bytes:
-    shown = shown_words(words, MONITOR_WORDS, MONITOR_WORD_BYTES)
+def _line(client: Connection, arguments: list[bytes], date_us: int) -> bytes:
+    shown = shown_arguments(arguments, MONITOR_WORDS, MONITOR_WORD_BYTES)
     quoted = '" "'.join([word.decode("latin-1").translate(_ESCAPES) for word in shown])
     seconds, microseconds = divmod(date_us, 1_000_000)
     origin = f"{client.state.database or 0} {client.addresses[0]}"

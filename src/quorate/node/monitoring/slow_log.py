@@ -6,9 +6,9 @@ from typing import Final
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.help import help_on
-from quorate.node.connections.connection import Connection, KeptWords
+from quorate.node.connections.connection import Connection, KeptArguments
 from quorate.node.connections.requests import printable
-from quorate.node.connections.shown_words import shown_words
+from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply
 
@@ -28,19 +28,24 @@ class _Entry:
     """One command. Under overload every command makes one, so its reply is made only on demand."""
 
     def __init__(
-        self, number: int, date_us: int, duration_us: int, words: KeptWords, client: Connection
+        self,
+        number: int,
+        date_us: int,
+        duration_us: int,
+        arguments: KeptArguments,
+        client: Connection,
     ) -> None:
         self._number = number
         self._date_us = date_us
         self._duration_us = duration_us
-        self._words = words
+        self._words = arguments
         self._address = client.addresses[0]
         self._name = client.state.name
 
     def reply(self) -> Reply:
-        words = shown_words(self._words) if isinstance(self._words, list) else self._words
+        arguments = shown_arguments(self._words) if isinstance(self._words, list) else self._words
         date_s = self._date_us // 1_000_000
-        return [self._number, date_s, self._duration_us, words, self._address, self._name]
+        return [self._number, date_s, self._duration_us, arguments, self._address, self._name]
 
 
 class SlowLog:
@@ -66,18 +71,20 @@ class SlowLog:
         self.max_length = max_length
         self._entries = deque(islice(self._entries, max_length), maxlen=max_length)
 
-    def add(self, words: KeptWords, client: Connection, *, duration_us: int, date_us: int) -> None:
-        self._entries.appendleft(_Entry(self._added, date_us, duration_us, words, client))
+    def add(
+        self, arguments: KeptArguments, client: Connection, *, duration_us: int, date_us: int
+    ) -> None:
+        self._entries.appendleft(_Entry(self._added, date_us, duration_us, arguments, client))
         self._added += 1
 
-    def execute(self, words: list[bytes]) -> Reply:
+    def execute(self, arguments: list[bytes]) -> Reply:
         """Executes `SLOWLOG`."""
-        subcommand = words[1].upper()
+        subcommand = arguments[1].upper()
         if subcommand == b"GET":
-            return [entry.reply() for entry in islice(self._entries, _count(words))]
+            return [entry.reply() for entry in islice(self._entries, _count(arguments))]
         if subcommand not in {b"HELP", b"LEN", b"RESET"}:
-            raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try SLOWLOG HELP.")
-        if len(words) > 2:
+            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try SLOWLOG HELP.")
+        if len(arguments) > 2:
             name = subcommand.decode().lower()
             raise CommandError(f"wrong number of arguments for 'slowlog|{name}' command")
         if subcommand == b"RESET":
@@ -86,15 +93,15 @@ class SlowLog:
         return len(self._entries) if subcommand == b"LEN" else help_on("SLOWLOG", _HELP)
 
 
-def _count(words: list[bytes]) -> int:
+def _count(arguments: list[bytes]) -> int:
     """Returns how many entries `SLOWLOG GET` asks for."""
-    if len(words) == 2:
+    if len(arguments) == 2:
         return _DEFAULT_COUNT
-    if len(words) > 3:
+    if len(arguments) > 3:
         raise CommandError(
-            f"unknown subcommand or wrong number of arguments for '{printable(words[1])}'. "
+            f"unknown subcommand or wrong number of arguments for '{printable(arguments[1])}'. "
             "Try SLOWLOG HELP."
         )
-    if not is_integer(words[2]) or int(words[2]) < -1:
+    if not is_integer(arguments[2]) or int(arguments[2]) < -1:
         raise CommandError("count should be greater than or equal to -1")
-    return MAX_SLOW_LOG_LENGTH if words[2] == b"-1" else int(words[2])
+    return MAX_SLOW_LOG_LENGTH if arguments[2] == b"-1" else int(arguments[2])

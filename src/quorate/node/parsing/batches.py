@@ -14,11 +14,11 @@ from collections.abc import Callable
 from quorate.codec.batch import Submission
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
-from quorate.kv.formats.entries import Request, encode_request
+from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command
 from quorate.node.connections.encoded_calls import length_of_reply
-from quorate.node.connections.request_sizes import longest_word
-from quorate.node.connections.requests import Call, Write
+from quorate.node.connections.request_sizes import longest_argument
+from quorate.node.connections.requests import SessionOperation, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.parsing.parser import Arguments, Parser, find_command, parse_number, session_owner
 from quorate.node.requests.slow_writes import SlowWrites
@@ -35,16 +35,16 @@ def fits_batch(command: Command) -> bool:
 
 
 def parse_batch(
-    words: Arguments,
+    arguments: Arguments,
     state: ConnectionState,
     parser: Parser,
     check: Callable[[Command, Arguments], None],
     slow_writes: SlowWrites,
-) -> Call:
+) -> SessionOperation:
     """Returns the call for a batch.
 
     Args:
-        words: name, session, token and first number; then each command after the number of its
+        arguments: name, session, token and first number; then each command after the number of its
             words.
         state: of the connection.
         parser: of the gateway.
@@ -55,19 +55,19 @@ def parse_batch(
         CommandError: the batch itself is wrong.
     """
     database = state.chosen_database(databases_at(parser.level))
-    session = parse_number(words[1], "session", least=1)
-    owner = session_owner(state, words[2])
-    seq = parse_number(words[3], "seq", least=1)
+    session = parse_number(arguments[1], "session", least=1)
+    owner = session_owner(state, arguments[2])
+    seq = parse_number(arguments[3], "seq", least=1)
     commands: list[bytes] = []
     errors: dict[int, bytes] = {}
     answering: list[tuple[int, Arguments]] = []  # may have long replies
     cost_keys: tuple[int, ...] = ()
-    for call in calls_of(words):
+    for call in calls_of(arguments):
         try:
             command = find_batched(call, parser.level)
             if not state.is_trusted:
                 check(command, call)
-            request = parser.parse(command, call, state, longest_word(call))
+            request = parser.parse(command, call, state, longest_argument(call))
         except CommandError as error:
             errors[len(commands)] = encode_error(error.code, error.text)
             commands.append(b"")
@@ -79,12 +79,14 @@ def parse_batch(
             cost_keys += keys
             commands.append(request.command)
             if request.returned is not None:
-                answering.append((database, [b"MGET", *request.returned.words[1:]]))
+                answering.append((database, [b"MGET", *request.returned.arguments[1:]]))
         else:
-            commands.append(encode_request(Request(database, state.user, call)))
+            commands.append(encode_request(LoggedCommand(database, state.user, call)))
             answering.append((database, call))
     submission = Submission(session, seq - 1, seq, tuple(commands), owner)
-    return Call(submission, length_of_reply(answering), cost_keys=cost_keys, batch_errors=errors)
+    return SessionOperation(
+        submission, length_of_reply(answering), cost_keys=cost_keys, batch_errors=errors
+    )
 
 
 def find_batched(call: Arguments, level: int) -> Command:
@@ -96,16 +98,16 @@ def find_batched(call: Arguments, level: int) -> Command:
     return command
 
 
-def calls_of(words: Arguments) -> list[Arguments]:
+def calls_of(arguments: Arguments) -> list[Arguments]:
     """Splits a batch, or raises `CommandError`."""
     calls: list[Arguments] = []
     begin = 4
     for _ in range(MAX_BATCH_COMMANDS):
-        end = begin + 1 + parse_number(words[begin], "the number of words", least=1)
-        if end > len(words):
+        end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
+        if end > len(arguments):
             raise CommandError("QUORATE.BATCH ends in the middle of a command")
-        calls.append(words[begin + 1 : end])
-        if end == len(words):
+        calls.append(arguments[begin + 1 : end])
+        if end == len(arguments):
             return calls
         begin = end
     raise CommandError(f"QUORATE.BATCH has more than {MAX_BATCH_COMMANDS} commands")

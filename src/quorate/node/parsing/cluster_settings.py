@@ -33,15 +33,15 @@ _size = re.compile(rb"([0-9]{1,19})([kmg]?b?)").fullmatch
 _POLICY = (b"maxmemory-policy", b"noeviction")
 
 
-def sets_cluster_setting(words: list[bytes], level: int) -> bool:
+def sets_cluster_setting(arguments: list[bytes], level: int) -> bool:
     """Whether a call of `CONFIG` sets one of them, alone or with the only policy that there is."""
-    return _name_and_value(words, level) is not None
+    return _name_and_value(arguments, level) is not None
 
 
-def _name_and_value(words: list[bytes], level: int) -> tuple[bytes, bytes] | None:
-    if len(words) not in {4, 6} or words[1].upper() != b"SET":
+def _name_and_value(arguments: list[bytes], level: int) -> tuple[bytes, bytes] | None:
+    if len(arguments) not in {4, 6} or arguments[1].upper() != b"SET":
         return None
-    pairs = [(words[n].lower(), words[n + 1].lower()) for n in range(2, len(words), 2)]
+    pairs = [(arguments[n].lower(), arguments[n + 1].lower()) for n in range(2, len(arguments), 2)]
     match [pair for pair in pairs if pair != _POLICY]:
         case [(name, value)] if name in _LEVELS and level >= _LEVELS[name]:
             return name, value
@@ -49,9 +49,9 @@ def _name_and_value(words: list[bytes], level: int) -> tuple[bytes, bytes] | Non
             return None
 
 
-def parse_setting(words: list[bytes], level: int, user: str) -> ChosenSetting | None:
+def parse_setting(arguments: list[bytes], level: int, user: str) -> ChosenSetting | None:
     """Returns the write of such a call by this user; None for any other call of `CONFIG`."""
-    match _name_and_value(words, level):
+    match _name_and_value(arguments, level):
         case (b"maxmemory", value):
             found = _size(value)
             if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:

@@ -31,18 +31,18 @@ from quorate.node.connections.encoded_calls import (
     encode_long_write,
     length_of_reply,
 )
-from quorate.node.connections.request_sizes import PART_WORDS, longest_word, pending_bytes
+from quorate.node.connections.request_sizes import PART_ARGUMENTS, longest_argument, pending_bytes
 from quorate.node.connections.requests import (
-    Call,
-    Question,
     Read,
+    RelayedCommand,
     Request,
+    SessionOperation,
     Write,
     cost_keys_of,
     printable,
 )
 from quorate.node.connections.state import ConnectionState
-from quorate.node.connections.transactions import MANY_READ_WORDS
+from quorate.node.connections.transactions import MANY_READ_ARGUMENTS
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.cluster_settings import parse_setting
 from quorate.node.parsing.missing_commands import BLOCKING_COMMANDS
@@ -273,13 +273,13 @@ def commands_at(level: int) -> dict[bytes, Command]:
     return {name: command for name, command in found.items() if command is not None}
 
 
-def find_command(words: Arguments, level: int) -> Command:
+def find_command(arguments: Arguments, level: int) -> Command:
     """Returns the command that a call names, and writes its name in capitals.
 
     Raises:
         CommandError: a cluster of this level has no such command, or the request was too large.
     """
-    name = words[0]
+    name = arguments[0]
     command = COMMANDS.get(name)
     if command is None:
         name = name.upper()
@@ -287,18 +287,18 @@ def find_command(words: Arguments, level: int) -> Command:
     if command is not None and command.level > level:
         command = _REPLACED.get(name)
     if command is None:
-        if isinstance(words, RefusedRequest):
-            raise CommandError(words.reason)
+        if isinstance(arguments, RefusedRequest):
+            raise CommandError(arguments.reason)
         if name in BLOCKING_COMMANDS and level >= COLLECTIONS_LEVEL:
             raise CommandError(
-                f"unknown command '{printable(words[0])}': commands that wait for an element are "
-                f"not supported. Repeat {name[1:].decode()} after a pause instead"
+                f"unknown command '{printable(arguments[0])}': commands that wait for an element "
+                f"are not supported. Repeat {name[1:].decode()} after a pause instead"
             )
         raise CommandError(
-            f"unknown command '{printable(words[0])}', "
-            f"with args beginning with: {_beginning(words[1:129])}"
+            f"unknown command '{printable(arguments[0])}', "
+            f"with args beginning with: {_beginning(arguments[1:129])}"
         )
-    words[0] = name
+    arguments[0] = name
     return command
 
 
@@ -355,71 +355,75 @@ class Parser:
             self._max_reply_bytes = max(limits.max_reply_bytes, most)
 
     def parse(
-        self, command: Command, words: Arguments, state: ConnectionState, size: int
+        self, command: Command, arguments: Arguments, state: ConnectionState, size: int
     ) -> Request | None:
         """Returns the request; None if the command concerns the connection or the node itself.
 
         Args:
             command: the command.
-            words: its name and arguments.
+            arguments: its name and arguments.
             state: of the connection.
             size: no argument is longer.
 
         Raises:
             CommandError: the call is wrong.
         """
-        is_plain = len(words) == command.syntax.plain_length
+        is_plain = len(arguments) == command.syntax.plain_length
         if not is_plain:
-            command.syntax.check_length(words)
+            command.syntax.check_length(arguments)
         if command.run is not None:
             database = state.database
             if database is None:
                 database = state.chosen_database(databases_at(self.level))
             if not is_plain or size > self._shortest_limit:
-                self._check(command, words, size)
+                self._check(command, arguments, size)
             if command.is_write:
-                encoded = _encode_write(command, words, database, state.user)
+                encoded = _encode_write(command, arguments, database, state.user)
                 if command.is_scripting:
-                    return Write(encoded, None, cost_keys_of(command, words))
+                    return Write(encoded, None, cost_keys_of(command, arguments))
                 if is_plain and command.value_option != ALWAYS and not command.may_take_long:
                     return Write(encoded)
-                returned = _length_of_returned(command, words, database)
-                return Write(encoded, returned, cost_keys_of(command, words))
-            query = Query(command, words, database, self._max_reply_bytes, state.user)
-            return Read(query, may_take_long=command.may_take_long or len(words) > MANY_READ_WORDS)
-        return self._parse_other(command, words, state, size)
+                returned = _length_of_returned(command, arguments, database)
+                return Write(encoded, returned, cost_keys_of(command, arguments))
+            query = Query(command, arguments, database, self._max_reply_bytes, state.user)
+            return Read(
+                query, may_take_long=command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
+            )
+        return self._parse_other(command, arguments, state, size)
 
     def _parse_other(
-        self, command: Command, words: Arguments, state: ConnectionState, size: int
+        self, command: Command, arguments: Arguments, state: ConnectionState, size: int
     ) -> Request | None:
         """Parses a command that is not defined in `quorate.kv`."""
         match command.name:
             case "once":
-                return self._once(words, state, size)
-            case "config" if (setting := parse_setting(words, self.level, state.user)) is not None:
+                return self._once(arguments, state, size)
+            case "config" if (
+                setting := parse_setting(arguments, self.level, state.user)
+            ) is not None:
                 return Write(encode_request(setting))
             case "quorate.session":
-                return Call(OpenSession(session_owner(state)))
+                return SessionOperation(OpenSession(session_owner(state)))
             case "quorate.open":
-                return Call(OpenSession(session_owner(state, words[1])))
+                return SessionOperation(OpenSession(session_owner(state, arguments[1])))
             case "quorate.ask":
-                return self._ask(words, state)
+                return self._ask(arguments, state)
             case "quorate.exec":
-                return self._transaction(words, state)
+                return self._transaction(arguments, state)
             case "quorate.read" | "quorate.type" | "quorate.watch":
-                self._check_sizes(command, words)
+                self._check_sizes(command, arguments)
                 database = state.chosen_database(databases_at(self.level))
                 internal = INTERNAL_READS[command.name]
-                query = Query(internal, words, database, self._max_reply_bytes, state.user)
-                return Read(query, may_take_long=len(words) > MANY_READ_WORDS)
+                query = Query(internal, arguments, database, self._max_reply_bytes, state.user)
+                return Read(query, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
             case _:
                 return None
 
-    def check_transacted(self, words: Arguments, state: ConnectionState, size: int) -> None:
+    def check_transacted(self, arguments: Arguments, state: ConnectionState, size: int) -> None:
         """Checks a command between `MULTI` and `EXEC`.
 
         Args:
-            words: the command and its arguments.
+            arguments: the command and its arguments.
             state: of the connection.
             size: of the transaction with this command.
 
@@ -428,21 +432,23 @@ class Parser:
         """
         queue = state.transactions.queue
         assert queue is not None
-        command = find_command(words, self.level)
-        command.syntax.check_length(words)
-        if words[0] not in TRANSACTED:
-            self._check_local(command, words, len(queue.local_calls))
+        command = find_command(arguments, self.level)
+        command.syntax.check_length(arguments)
+        if arguments[0] not in TRANSACTED:
+            self._check_local(command, arguments, len(queue.local_calls))
         elif command.name == "select":
             # Redis would go on in the database before, for which the next commands were not meant.
-            if not 0 <= parse_integer(words[1]) < databases_at(self.level):
+            if not 0 <= parse_integer(arguments[1]) < databases_at(self.level):
                 raise CommandError("DB index is out of range")
         elif queue.selected is None:
             state.chosen_database(databases_at(self.level))
         self._check_length(state.transactions.length + 1)
         self._check_memory(size)
-        self._check_sizes(command, words)
+        self._check_sizes(command, arguments)
         if self.level >= WORK_LEVEL:
-            added = size - state.transactions.size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(words)
+            added = (
+                size - state.transactions.size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(arguments)
+            )
             watched = state.transactions.size - queue.size
             self._check_encoded(watched + queue.calls.encoded_bytes + added)
 
@@ -469,12 +475,12 @@ class Parser:
         if size > limit:
             raise CommandError(f"transaction exceeds maximum allowed size ({limit} bytes)")
 
-    def _check_local(self, command: Command, words: Arguments, earlier: int) -> None:
+    def _check_local(self, command: Command, arguments: Arguments, earlier: int) -> None:
         """Checks a command that this node executes alone, after `earlier` such commands."""
         changes_replies = command.name in {"hello", "monitor"} or (
-            command.name == "client" and words[1].upper() == b"REPLY"
+            command.name == "client" and arguments[1].upper() == b"REPLY"
         )
-        changes_users = command.name == "acl" and words[1].upper() in {b"DELUSER", b"SETUSER"}
+        changes_users = command.name == "acl" and arguments[1].upper() in {b"DELUSER", b"SETUSER"}
         if changes_replies or changes_users or command.group == "quorate":
             raise CommandError("Command not allowed inside a transaction")
         most = self._limits.transaction_local_commands
@@ -483,46 +489,48 @@ class Parser:
                 f"transaction has more than {most} commands about the connection or the server"
             )
 
-    def _transacted(self, words: Arguments, database: int | None) -> Command:
+    def _transacted(self, arguments: Arguments, database: int | None) -> Command:
         """Returns the command of a call in `QUORATE.EXEC` on this database."""
-        command = find_command(words, self.level)
-        command.syntax.check_length(words)
-        if words[0] not in TRANSACTED:
+        command = find_command(arguments, self.level)
+        command.syntax.check_length(arguments)
+        if arguments[0] not in TRANSACTED:
             raise CommandError("Command not allowed inside a transaction")
-        if command.name == "select" and database is not None and words[1] != b"%d" % database:
+        if command.name == "select" and database is not None and arguments[1] != b"%d" % database:
             raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
         return command
 
-    def _transaction(self, words: Arguments, state: ConnectionState) -> Write:
+    def _transaction(self, arguments: Arguments, state: ConnectionState) -> Write:
         """Returns the write of a `QUORATE.EXEC`."""
         database = state.chosen_database(databases_at(self.level))
-        watched, begin = _watched_in(words, database)
+        watched, begin = _watched_in(arguments, database)
         calls = EncodedCalls()
-        for call in self._calls_in(words, begin, database):
+        for call in self._calls_in(arguments, begin, database):
             calls.add(database, call)
         return calls.write(state.user, watched)
 
-    def transaction(self, words: Arguments, database: int | None, user: str) -> Transaction:
+    def transaction(self, arguments: Arguments, database: int | None, user: str) -> Transaction:
         """Parses `QUORATE.EXEC`.
 
         Args:
-            words: the number of watched keys; for each of them an index, 1 or 0 for whether it
+            arguments: the number of watched keys; for each of them an index, 1 or 0 for whether it
                 existed, and the key; then for each command the number of its words, and the words.
             database: of the connection; None if it does not matter.
             user: the id of the sender.
         """
-        watched, begin = _watched_in(words, database or 0)
-        calls = [(database or 0, call) for call in self._calls_in(words, begin, database)]
+        watched, begin = _watched_in(arguments, database or 0)
+        calls = [(database or 0, call) for call in self._calls_in(arguments, begin, database)]
         return Transaction(user, watched, calls)
 
-    def _calls_in(self, words: Arguments, begin: int, database: int | None) -> Iterator[Arguments]:
+    def _calls_in(
+        self, arguments: Arguments, begin: int, database: int | None
+    ) -> Iterator[Arguments]:
         """Yields the checked calls of `QUORATE.EXEC`, from this position on."""
         count = size = 0
-        while begin < len(words):
-            end = begin + 1 + parse_number(words[begin], "the number of words", least=1)
-            if end > len(words):
+        while begin < len(arguments):
+            end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
+            if end > len(arguments):
                 raise CommandError(_ENDS_EARLY)
-            call = words[begin + 1 : end]
+            call = arguments[begin + 1 : end]
             count += 1
             self._check_length(count)
             if self.level >= WORK_LEVEL:
@@ -530,31 +538,31 @@ class Parser:
                 self._check_memory(size)
             self._check_sizes(self._transacted(call, database), call)
             yield call
-            if count % _PART_CALLS == 0 or begin // PART_WORDS != end // PART_WORDS:
+            if count % _PART_CALLS == 0 or begin // PART_ARGUMENTS != end // PART_ARGUMENTS:
                 pause_point()
             begin = end
 
-    def _check(self, command: Command, words: Arguments, size: int) -> None:
+    def _check(self, command: Command, arguments: Arguments, size: int) -> None:
         """Checks the options of a command on the data, and the sizes of its arguments."""
-        if self.level == 1 and is_set_with_options(words):
+        if self.level == 1 and is_set_with_options(arguments):
             raise CommandError("syntax error")
-        if len(words) != command.syntax.plain_length:
-            command.syntax.parse(words)
+        if len(arguments) != command.syntax.plain_length:
+            command.syntax.parse(arguments)
         if size > self._shortest_limit:
-            self._check_sizes(command, words)
+            self._check_sizes(command, arguments)
 
-    def _check_sizes(self, command: Command, words: Arguments) -> None:
-        longest = longest_word(words)
+    def _check_sizes(self, command: Command, arguments: Arguments) -> None:
+        longest = longest_argument(arguments)
         if longest <= self._shortest_limit:
             return
         limits = self._limits
         if command.syntax.keys[1] < 0 and longest <= self._max_value_bytes:
             # All keys stand in a row, and there may be very many.
-            if longest_word(command.syntax.keys_of(words)) > limits.max_key_bytes:
+            if longest_argument(command.syntax.keys_of(arguments)) > limits.max_key_bytes:
                 raise self._long_key
             return
-        keys = {id(key) for key, _ in command.used_keys(words)}
-        for word in _long_words(words, self._shortest_limit):
+        keys = {id(key) for key, _ in command.used_keys(arguments)}
+        for word in _long_words(arguments, self._shortest_limit):
             if id(word) in keys:
                 if len(word) > limits.max_key_bytes:
                     raise self._long_key
@@ -568,12 +576,12 @@ class Parser:
         limit = self._limits.max_key_bytes
         return CommandError(f"key exceeds maximum allowed size ({limit} bytes)")
 
-    def _once(self, words: Arguments, state: ConnectionState, size: int) -> Call:
+    def _once(self, arguments: Arguments, state: ConnectionState, size: int) -> SessionOperation:
         database = state.chosen_database(databases_at(self.level))
-        session = parse_number(words[1], "session", least=1)
-        seq = parse_number(words[2], "seq", least=1)
-        acked = parse_number(words[3], "acked", least=0)
-        write = words[4:]
+        session = parse_number(arguments[1], "session", least=1)
+        seq = parse_number(arguments[2], "seq", least=1)
+        acked = parse_number(arguments[3], "acked", least=0)
+        write = arguments[4:]
         command = find_command(write, self.level)
         if command.name == "quorate.exec":
             command.syntax.check_length(write)
@@ -585,29 +593,29 @@ class Parser:
             returned = _length_of_returned(command, write, database)
             cost_keys = cost_keys_of(command, write)
         else:
-            raise CommandError(f"ONCE takes a write command; '{printable(words[4])}' is none")
+            raise CommandError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
         if seq <= acked and self.level >= USERS_LEVEL:
             encoded, returned = b"", None  # never executed, and not checked for permissions
         submission = Submission(session, acked, seq, (encoded,), session_owner(state))
-        return Call(
+        return SessionOperation(
             submission,
             returned,
             state.login is not None and state.login.user == DEFAULT_ID,
             cost_keys=cost_keys,
         )
 
-    def _ask(self, words: Arguments, state: ConnectionState) -> Question:
-        member = parse_number(words[1], "member", least=1)
-        question = words[2:]
+    def _ask(self, arguments: Arguments, state: ConnectionState) -> RelayedCommand:
+        member = parse_number(arguments[1], "member", least=1)
+        question = arguments[2:]
         command = find_command(question, self.level)
         command.syntax.check_length(question)
         if command.name not in _PASSED_ON:
             raise CommandError(
                 "only QUORATE.LEVEL, QUORATE.MEMBER and QUORATE.STATUS are passed on, not "
-                f"'{printable(words[2])}'"
+                f"'{printable(arguments[2])}'"
             )
         login = None if state.login is None else (state.login.name, state.login.password)
-        return Question(member, tuple(words[2:]), login)
+        return RelayedCommand(member, tuple(arguments[2:]), login)
 
 
 def session_owner(state: ConnectionState, token: bytes | None = None) -> int:
@@ -618,39 +626,39 @@ def session_owner(state: ConnectionState, token: bytes | None = None) -> int:
     return -(parse_number(token, "token", least=1, most=MAX_TOKEN) << 32 | user)
 
 
-def _encode_write(command: Command, words: Arguments, database: int, user: str) -> bytes:
-    if len(words) > UNFRAMED_ARGUMENTS:  # no session knows such a write by an earlier encoding
-        return encode_long_write(database, user, words)
-    return encode_write(command, words, database, user)
+def _encode_write(command: Command, arguments: Arguments, database: int, user: str) -> bytes:
+    if len(arguments) > UNFRAMED_ARGUMENTS:  # no session knows such a write by an earlier encoding
+        return encode_long_write(database, user, arguments)
+    return encode_write(command, arguments, database, user)
 
 
-def _long_words(words: Arguments, limit: int) -> Iterator[bytes]:
-    for part in in_parts(words, PART_WORDS):
+def _long_words(arguments: Arguments, limit: int) -> Iterator[bytes]:
+    for part in in_parts(arguments, PART_ARGUMENTS):
         yield from [word for word in part if len(word) > limit]
 
 
-def _watched_in(words: Arguments, database: int) -> tuple[list[Watched], int]:
+def _watched_in(arguments: Arguments, database: int) -> tuple[list[Watched], int]:
     """Returns the watched keys of `QUORATE.EXEC`, and the position of its first call."""
-    end = 2 + 3 * parse_number(words[1], "watched", least=0)
-    if end > len(words):
+    end = 2 + 3 * parse_number(arguments[1], "watched", least=0)
+    if end > len(arguments):
         raise CommandError(_ENDS_EARLY)
     watched: list[Watched] = []
     for position in range(2, end, 3):
-        index = parse_number(words[position], "index", least=0)
-        existed = parse_number(words[position + 1], "existed", least=0) > 0
-        watched.append(Watched(database, words[position + 2], index, existed))
+        index = parse_number(arguments[position], "index", least=0)
+        existed = parse_number(arguments[position + 1], "existed", least=0) > 0
+        watched.append(Watched(database, arguments[position + 2], index, existed))
         if len(watched) % _PART_CALLS == 0:
             pause_point()
     return watched, end
 
 
-def _length_of_returned(command: Command, words: Arguments, database: int) -> Query | None:
+def _length_of_returned(command: Command, arguments: Arguments, database: int) -> Query | None:
     """Returns a query for the length of the value that a write answers with, if it does."""
     if command.name in MOVING_WRITES:
-        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", words[1]], database)
+        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", arguments[1]], database)
     if command.name in READING_WRITES:
-        return length_of_reply([(database, words)])
-    key = command.returned_key(words)
+        return length_of_reply([(database, arguments)])
+    key = command.returned_key(arguments)
     return None if key is None else read(b"STRLEN", key, database=database)
 
 

@@ -23,7 +23,7 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.codec.crc32c import value as crc32c
-from quorate.node.connections.connection import Slot
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.records import PendingWrite, SubmittedWrites
 from quorate.node.requests.results import UNKNOWN, encode_write_reply
@@ -81,7 +81,7 @@ class OwnSession:
         self._retry_at = 0
         self._used_at = 0
         self._attempts: dict[int, SubmittedWrites] = {}
-        self._settled: list[Slot] = []
+        self._settled: list[ReplySlot] = []
 
     @property
     def session(self) -> int | None:
@@ -224,7 +224,7 @@ class OwnSession:
         self._settle_rest(write, refusal if never_executed else UNKNOWN)
         self._pop_answered()
 
-    def take_settled(self) -> list[Slot]:
+    def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._settled = self._settled, []
         return settled

@@ -1,8 +1,8 @@
 """The requests that clients wait for: begins and submits them, and answers them when they time out.
 
-Each request that needs other servers passes through here: a `Slot` keeps its place in the order of
-replies; it begins at once or waits in its connection's backlog; the replica reports its outcome;
-and after `command_timeout_us` without an outcome it is answered with an error.
+Each request that needs other servers passes through here: a `ReplySlot` keeps its place in the
+order of replies; it begins at once or waits in its connection's backlog; the replica reports its
+outcome; and after `command_timeout_us` without an outcome it is answered with an error.
 
 While long commands keep the node busy, requests just wait. Only a plain write does not wait for
 longer than half as long again: after 5 s of silence redis-py sends it a second time. So a slow one
@@ -18,14 +18,21 @@ import msgspec
 
 from quorate.kv.query import Query
 from quorate.kv.work import TOO_MUCH_WORK
-from quorate.node.connections.connection import Answers, Connection, Slot
+from quorate.node.connections.connection import Answers, Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import Call, Question, Read, ReadBeforeWrite, Request, Write
+from quorate.node.connections.requests import (
+    Read,
+    ReadBeforeWrite,
+    RelayedCommand,
+    Request,
+    SessionOperation,
+    Write,
+)
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.reads_with_writes import ReadsWithWrites
-from quorate.node.requests.records import PendingQuestion, PendingRead, PendingWrite
-from quorate.node.requests.relayed import Questions
+from quorate.node.requests.records import PendingRead, PendingRelay, PendingWrite
+from quorate.node.requests.relayed import Relays
 from quorate.node.requests.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.requests.session_requests import Calls, PendingCall
 from quorate.node.requests.slow_writes import SlowWrites
@@ -50,7 +57,7 @@ MAX_JOINED_BYTES: Final = 64 * 1024
 _TOO_MUCH_WORK: Final = TOO_MUCH_WORK.encode()
 
 
-PendingRequest = PendingWrite | PendingCall | PendingRead | PendingQuestion
+PendingRequest = PendingWrite | PendingCall | PendingRead | PendingRelay
 
 
 class PendingRequests:
@@ -64,8 +71,8 @@ class PendingRequests:
         active: gets the connections, by id, for which something can be done now.
 
     Attributes:
-        is_patient: whether requests do not time out while parts of large messages move between this
-            node and others. So it is from level 2 on.
+        extends_deadlines: whether requests do not time out while parts of large messages move
+            between this node and others. So it is from level 2 on.
         slow_writes: read-only.
     """
 
@@ -77,7 +84,7 @@ class PendingRequests:
         memory: ClientMemory,
         active: dict[int, Connection],
     ) -> None:
-        self.is_patient = False
+        self.extends_deadlines = False
         self._replica = replica
         self._own_session = own_session
         self._limits = limits
@@ -85,14 +92,14 @@ class PendingRequests:
         self._active = active
         self._calls = Calls(limits)
         self.slow_writes = SlowWrites(replica)
-        self._questions = Questions()
+        self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
         self._new_reads: dict[int, Query | None] = {}
         self._tickets = count(1)
         # In the order of their deadlines; None while a request is in its backlog.
-        self._unanswered: OrderedDict[Slot, PendingRequest | None] = OrderedDict()
-        self._refused_reads: list[Slot] = []
+        self._unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
+        self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
         self._needs_commit_index = False
         self._can_submit = False
@@ -136,7 +143,7 @@ class PendingRequests:
         """Lets the next writes not join earlier ones, which arrived separately."""
         self._joinable = None
 
-    def add(self, connection: Connection, request: Request, *, size: int, now: int) -> Slot:
+    def add(self, connection: Connection, request: Request, *, size: int, now: int) -> ReplySlot:
         """Begins a request, or puts it into the backlog if it has to wait; returns its slot."""
         if request.cost_keys and self.slow_writes.are_negligible(request.cost_keys):
             request = msgspec.structs.replace(request, cost_keys=())
@@ -155,7 +162,7 @@ class PendingRequests:
             connection.backlog.append((request, slot))
         return slot
 
-    def add_first(self, command: bytes, now: int) -> Slot:
+    def add_first(self, command: bytes, now: int) -> ReplySlot:
         """Begins a write as that of a client that has disconnected, ahead of the queued ones."""
         connection = Connection(0, self._limits, self._memory, Answers())
         connection.is_gone = True
@@ -183,7 +190,7 @@ class PendingRequests:
         connection.enlarge(slot, size)
         return True
 
-    def _begin(self, request: Request, slot: Slot) -> None:
+    def _begin(self, request: Request, slot: ReplySlot) -> None:
         slot.connection.running[slot.kind] += 1
         if type(request) is Write:  # quicker than `match`, and every request passes here
             slot.connection.written_bytes += len(request.command)
@@ -194,14 +201,14 @@ class PendingRequests:
             ticket = next(self._tickets)
             self._unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
             self._new_reads[ticket] = request.query
-        elif type(request) is Call:
+        elif type(request) is SessionOperation:
             self._unanswered[slot] = call = PendingCall(slot, request)
             self._calls.add(call)
         else:
-            assert isinstance(request, Question)
+            assert isinstance(request, RelayedCommand)
             ticket = next(self._tickets)
-            self._unanswered[slot] = PendingQuestion(ticket)
-            self._questions.add(ticket, request, slot)
+            self._unanswered[slot] = PendingRelay(ticket)
+            self._relays.add(ticket, request, slot)
 
     def begin_backlog(self, connection: Connection, now: int) -> None:
         """Begins the requests of a backlog that do not have to wait any more."""
@@ -229,7 +236,7 @@ class PendingRequests:
             for slot in admitted:
                 self._begin_or_defer(slot, now)
 
-    def _begin_or_defer(self, slot: Slot, now: int) -> None:
+    def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
         """Begins a slow write, unless its client might send it again before it has the reply."""
         connection, timeout_us = slot.connection, self._limits.command_timeout_us
         silence_us = now - max(slot.arrived_at, connection.answered_at)
@@ -248,13 +255,13 @@ class PendingRequests:
             self._begin(*self._take_from_backlog(connection, now))
         self.begin_backlog(connection, now)
 
-    def _extend(self, slot: Slot, start: int) -> None:
+    def _extend(self, slot: ReplySlot, start: int) -> None:
         """Lets the timeout of a request count from this time."""
         if not self._is_leaving:
             slot.deadline = start + self._limits.command_timeout_us
             self._unanswered.move_to_end(slot)
 
-    def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, Slot]:
+    def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, ReplySlot]:
         """Removes the first request of a backlog. Its timeout counts from now."""
         request, slot = connection.backlog.popleft()
         self._extend(slot, now)
@@ -312,9 +319,9 @@ class PendingRequests:
                 self._replica.submit(ticket, call.operation)
         return bool(reads)
 
-    def take_questions(self) -> list[tuple[int, Question]]:
+    def take_relays(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on to other members, each with its ticket."""
-        return self._questions.take_new()
+        return self._relays.take_new()
 
     # ------------------------------------------------------------------ answers
 
@@ -366,18 +373,18 @@ class PendingRequests:
             connection.settle(slot)
             self._active[connection.id] = connection
 
-    def question_answered(self, ticket: int, reply: Reply) -> None:
+    def relay_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply."""
-        slot = self._questions.answer(ticket, reply)
+        slot = self._relays.answer(ticket, reply)
         if slot is not None and not slot.connection.is_gone:
             self._active[slot.connection.id] = slot.connection
 
-    def take_settled(self) -> list[Slot]:
+    def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._refused_reads = self._refused_reads, []
         settled += self._own_session.take_settled()
         settled += self._calls.take_settled()
-        settled += self._questions.take_settled()
+        settled += self._relays.take_settled()
         for slot in settled:
             self._unanswered.pop(slot, None)
             self._memory.pending_bytes -= slot.size
@@ -396,7 +403,7 @@ class PendingRequests:
 
     def _refuse_slow_writes(self, connection: Connection) -> None:
         """Refuses those in a backlog, after the ceiling: each could take seconds, and fail too."""
-        kept: list[tuple[Request, Slot]] = []
+        kept: list[tuple[Request, ReplySlot]] = []
         while connection.backlog:
             request, _ = connection.backlog[0]
             if request.cost_keys and not self.slow_writes.are_quick(request.cost_keys):
@@ -456,7 +463,7 @@ class PendingRequests:
             return
         for slot, pending in list(self._unanswered.items()):
             is_concerned = slot.connection.id in connections and slot in self._unanswered
-            if is_concerned and not isinstance(pending, PendingQuestion):
+            if is_concerned and not isinstance(pending, PendingRelay):
                 del self._unanswered[slot]
                 self._abandon(
                     slot, pending, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
@@ -472,7 +479,7 @@ class PendingRequests:
             due = earliest(due, self._calls.deadline())
         return due
 
-    def _due(self, slot: Slot) -> int:
+    def _due(self, slot: ReplySlot) -> int:
         """Returns when a request times out: later if the node has been busy since it began."""
         timeout_us, busy_at = self._limits.command_timeout_us, self._busy_at
         if busy_at < slot.deadline - timeout_us or self._is_leaving:
@@ -514,12 +521,12 @@ class PendingRequests:
                 connection, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
             )
 
-    def _makes_progress(self, slot: Slot, pending: PendingRequest, now: int) -> bool:
+    def _makes_progress(self, slot: ReplySlot, pending: PendingRequest, now: int) -> bool:
         """Whether a request waits for long commands, or for large data that is on its way."""
         timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
         if self._is_busy and slot.kind is not Write:
             return True
-        if not self.is_patient:
+        if not self.extends_deadlines:
             return False
         if self._replica.raft.handles_large_entry:
             return True
@@ -542,7 +549,7 @@ class PendingRequests:
         match pending:
             case PendingWrite(seq=number) | PendingCall(submissions=number):
                 return not self._finishes_begun or number == 0
-            case PendingQuestion():  # needs neither this node's state nor a leader
+            case PendingRelay():  # needs neither this node's state nor a leader
                 return False
             case _:
                 return True
@@ -554,7 +561,7 @@ class PendingRequests:
 
     def _abandon(
         self,
-        slot: Slot,
+        slot: ReplySlot,
         pending: PendingRequest | None,
         *,
         write_refusal: bytes,
@@ -566,8 +573,8 @@ class PendingRequests:
                 self._own_session.abandon(pending, write_refusal)
             case PendingCall():
                 self._calls.abandon(pending, write_refusal)
-            case PendingQuestion(ticket=ticket):
-                self._questions.answer(ticket)
+            case PendingRelay(ticket=ticket):
+                self._relays.answer(ticket)
             case PendingRead(ticket=ticket):
                 del self._reads[ticket]
                 self._reads_with_writes.settled(pending)

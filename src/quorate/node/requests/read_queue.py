@@ -7,7 +7,7 @@ again, quick reads come first, and then long ones in the order in which they beg
 from typing import Final
 
 from quorate.kv.query import Query
-from quorate.node.connections.connection import Connection, Slot
+from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Read
 from quorate.protocol.replies import ErrorReply, Reply
@@ -36,7 +36,7 @@ class ReadQueue:
         self._active = active
         self._quick: dict[int, Connection] = {}
         self._long: dict[int, Connection] = {}
-        self._running: Slot | None = None
+        self._running: ReplySlot | None = None
         self._reply = b""
         self._last_served = 0  # the connection of the last long read
 
@@ -45,7 +45,7 @@ class ReadQueue:
         """Whether no read runs or waits."""
         return not (self._quick or self._long) and self._running is None
 
-    def answer(self, slot: Slot, now: int) -> bool:
+    def answer(self, slot: ReplySlot, now: int) -> bool:
         """Gives a read its reply, or returns False and activates its connection later."""
         read, connection = slot.read, slot.connection
         assert read is not None
@@ -89,12 +89,12 @@ class ReadQueue:
         self._quick.pop(connection.id, None)
         self._long.pop(connection.id, None)
 
-    def _answer_at_once(self, slot: Slot, read: Read) -> bool:
+    def _answer_at_once(self, slot: ReplySlot, read: Read) -> bool:
         """Answers a quick read; returns False if it is a long one, because its reply is large."""
         query: object = read.query  # an embedded machine has queries of its own
         if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
             limited = Query(
-                query.command, query.words, query.database, QUICK_REPLY_BYTES, query.user
+                query.command, query.arguments, query.database, QUICK_REPLY_BYTES, query.user
             )
             result = self._replica.query(limited)
             if type(result) is ErrorReply and result.text.startswith("reply exceeds"):
@@ -116,6 +116,6 @@ class ReadQueue:
         reply, self._reply, self._running = self._reply, b"", None
         return reply
 
-    def _set_reply(self, slot: Slot, reply: bytes) -> None:
+    def _set_reply(self, slot: ReplySlot, reply: bytes) -> None:
         slot.reply = reply
         self._memory.pending_bytes -= slot.size

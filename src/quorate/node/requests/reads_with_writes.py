@@ -98,7 +98,7 @@ class ReadsWithWrites:
         """Returns how large the values can be after the writes that come first."""
         if not isinstance(query, Query) or query.command not in _VALUES:
             return 0
-        keys = query.words[1:]
+        keys = query.arguments[1:]
         lengths = [
             self._replica.query(read(b"STRLEN", key, database=query.database)) for key in keys
         ]

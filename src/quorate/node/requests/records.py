@@ -1,6 +1,6 @@
 """What a node keeps about requests under way: records without logic."""
 
-from quorate.node.connections.connection import Slot
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import Read
 
 
@@ -17,7 +17,7 @@ class PendingWrite:
 
     __slots__ = ("commands", "replies", "seq", "slot", "submissions")
 
-    def __init__(self, slot: Slot, commands: list[bytes]) -> None:
+    def __init__(self, slot: ReplySlot, commands: list[bytes]) -> None:
         self.slot = slot
         self.commands = commands
         self.seq = 0
@@ -61,14 +61,14 @@ class PendingRead:
 
     __slots__ = ("read", "reserved_bytes", "slot", "ticket")
 
-    def __init__(self, ticket: int, slot: Slot, read: Read, reserved_bytes: int = 0) -> None:
+    def __init__(self, ticket: int, slot: ReplySlot, read: Read, reserved_bytes: int = 0) -> None:
         self.ticket = ticket
         self.slot = slot
         self.read = read
         self.reserved_bytes = reserved_bytes
 
 
-class PendingQuestion:
+class PendingRelay:
     """A command that another member is to answer."""
 
     def __init__(self, ticket: int) -> None:

@@ -4,40 +4,42 @@ An operator's machine may reach only one node of the cluster. Through that node 
 status of the others, and send commands to the leader.
 """
 
-from quorate.node.connections.connection import Slot
-from quorate.node.connections.requests import Question
+from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.requests import RelayedCommand
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.resp_reply import encode_reply
 
-MAX_QUESTIONS = 8
+MAX_RELAYED_COMMANDS = 8
 """Commands passed on at the same time; each takes a connection. Further ones are refused."""
 
-_TOO_MANY = ErrorReply("TRYAGAIN", f"not now: {MAX_QUESTIONS} other commands are being passed on")
+_TOO_MANY = ErrorReply(
+    "TRYAGAIN", f"not now: {MAX_RELAYED_COMMANDS} other commands are being passed on"
+)
 _NO_ANSWER = ErrorReply("TRYAGAIN", "the other member has not answered in time")
 
 
-class Questions:
+class Relays:
     """The commands that other members have not answered yet."""
 
     def __init__(self) -> None:
-        self._asked: dict[int, Slot] = {}
-        self._new: list[tuple[int, Question]] = []
-        self._settled: list[Slot] = []
+        self._asked: dict[int, ReplySlot] = {}
+        self._new: list[tuple[int, RelayedCommand]] = []
+        self._settled: list[ReplySlot] = []
 
-    def add(self, ticket: int, question: Question, slot: Slot) -> None:
+    def add(self, ticket: int, question: RelayedCommand, slot: ReplySlot) -> None:
         """Adds a command; its reply goes to this slot."""
         self._asked[ticket] = slot
-        if len(self._asked) > MAX_QUESTIONS:
+        if len(self._asked) > MAX_RELAYED_COMMANDS:
             self.answer(ticket, _TOO_MANY)
         else:
             self._new.append((ticket, question))
 
-    def take_new(self) -> list[tuple[int, Question]]:
+    def take_new(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on now, with their tickets."""
         new, self._new = self._new, []
         return new
 
-    def answer(self, ticket: int, reply: Reply = _NO_ANSWER) -> Slot | None:
+    def answer(self, ticket: int, reply: Reply = _NO_ANSWER) -> ReplySlot | None:
         """Answers a command; returns its slot, or None if it was answered before."""
         slot = self._asked.pop(ticket, None)
         if slot is not None:
@@ -45,7 +47,7 @@ class Questions:
             self._settled.append(slot)
         return slot
 
-    def take_settled(self) -> list[Slot]:
+    def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._settled = self._settled, []
         return settled

@@ -22,8 +22,8 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.writes import other_encoding
-from quorate.node.connections.connection import Slot
-from quorate.node.connections.requests import Call
+from quorate.node.connections.connection import ReplySlot
+from quorate.node.connections.requests import SessionOperation
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_call_result
 from quorate.replica.outcomes import Completed
@@ -38,15 +38,15 @@ class PendingCall:
     Attributes:
         slot: gets the reply.
         operation: to submit.
-        has_two_encodings: see `Call`; False once both were tried.
-        batch_errors: see `Call`.
+        has_two_encodings: see `SessionOperation`; False once both were tried.
+        batch_errors: see `SessionOperation`.
         submissions: how many submissions may have put it into a log.
         ticket: of the submission under way; 0 if there is none.
     """
 
     __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
 
-    def __init__(self, slot: Slot, call: Call) -> None:
+    def __init__(self, slot: ReplySlot, call: SessionOperation) -> None:
         self.slot = slot
         self.operation = call.operation
         self.has_two_encodings = call.has_two_encodings
@@ -64,7 +64,7 @@ class Calls:
         self._submitted: dict[int, PendingCall] = {}
         self._timed_out: dict[tuple[int, int] | None, PendingCall] = {}  # by session and number
         self._retry_at = 0
-        self._settled: list[Slot] = []
+        self._settled: list[ReplySlot] = []
 
     def add(self, call: PendingCall) -> None:
         """Queues a call, or lets it wait for an earlier submission of the same write."""
@@ -135,7 +135,7 @@ class Calls:
             self._timed_out[write] = call
         self._settle(call, UNKNOWN if call.submissions else refusal)
 
-    def take_settled(self) -> list[Slot]:
+    def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._settled = self._settled, []
         return settled

@@ -13,7 +13,7 @@ from typing import Final
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.work import ENTRY_STEPS
-from quorate.node.connections.connection import Slot
+from quorate.node.connections.connection import ReplySlot
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 
@@ -26,7 +26,7 @@ _SLOW_STEPS: Final = ENTRY_STEPS // 8
 class _Lane:
     def __init__(self) -> None:
         self.steps = 0
-        self.waiting: OrderedDict[Slot, tuple[int, ...]] = OrderedDict()
+        self.waiting: OrderedDict[ReplySlot, tuple[int, ...]] = OrderedDict()
 
     def has_room(self, steps: int) -> bool:
         return not self.steps or self.steps + steps <= ENTRY_STEPS
@@ -41,13 +41,13 @@ class SlowWrites:
     """
 
     def __init__(self, replica: Replica[Query, Reply]) -> None:
-        self.running: dict[Slot, tuple[_Lane, int]] = {}
-        self.waiting: dict[Slot, _Lane] = {}
+        self.running: dict[ReplySlot, tuple[_Lane, int]] = {}
+        self.waiting: dict[ReplySlot, _Lane] = {}
         self._replica = replica
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
         self._deferred = _Lane()  # admits none
 
-    def admit(self, slot: Slot, cost_keys: tuple[int, ...]) -> bool:
+    def admit(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> bool:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
         if slot in self.waiting:
             return False
@@ -58,12 +58,12 @@ class SlowWrites:
         self._queue(slot, lane, cost_keys)
         return False
 
-    def defer(self, slot: Slot, cost_keys: tuple[int, ...]) -> None:
+    def defer(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> None:
         """Lets a request that was just admitted wait until `end_deferral`."""
         self.remove(slot)
         self._queue(slot, self._deferred, cost_keys)
 
-    def end_deferral(self, slot: Slot) -> None:
+    def end_deferral(self, slot: ReplySlot) -> None:
         """Lets a request wait in its lane again, if it is deferred."""
         cost_keys = self._deferred.waiting.pop(slot, None)
         if cost_keys is not None:
@@ -82,9 +82,9 @@ class SlowWrites:
                 return False
         return True
 
-    def take_admitted(self) -> list[Slot]:
+    def take_admitted(self) -> list[ReplySlot]:
         """Returns the waiting requests that begin now."""
-        admitted: list[Slot] = []
+        admitted: list[ReplySlot] = []
         for lane in (self._quick, self._slow, self._new):
             while lane.waiting:
                 slot, cost_keys = next(iter(lane.waiting.items()))
@@ -101,7 +101,7 @@ class SlowWrites:
                     break
         return admitted
 
-    def remove(self, slot: Slot) -> None:
+    def remove(self, slot: ReplySlot) -> None:
         """Forgets a request, if it is throttled."""
         if slot in self.running:
             lane, steps = self.running.pop(slot)
@@ -110,11 +110,11 @@ class SlowWrites:
             del self.waiting.pop(slot).waiting[slot]
             slot.connection.is_throttled = False
 
-    def _queue(self, slot: Slot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
+    def _queue(self, slot: ReplySlot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
         lane.waiting[slot], self.waiting[slot] = cost_keys, lane
         slot.connection.is_throttled = True
 
-    def _start(self, slot: Slot, lane: _Lane, steps: int) -> None:
+    def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps
         self.running[slot] = lane, steps
 

@@ -26,7 +26,7 @@ SLICE_BYTES: Final = 4 * 1024
 Data left over from earlier turns is taken in one slice per client in turn. The rest of a long value
 is one slice, since it is only copied.
 """
-STRANGER_SLICE_BYTES: Final = 64
+UNAUTHENTICATED_SLICE_BYTES: Final = 64
 """The slice of a client that has yet to log in. It counts as at least one refusal."""
 REPLY_TIME_US = 20_000
 """How long one turn sends large replies. The rest waits for the next turn."""
@@ -130,7 +130,7 @@ class Clients:
         """
         connection = self._gateway.open_connection(addresses, monotonic_us())
         self._clients[connection] = client
-        if self._gateway.is_stranger(connection):
+        if self._gateway.is_unauthenticated(connection):
             self._strangers.add(connection)
         if self._is_leaving:
             self._unfinished.add(connection)
@@ -176,9 +176,9 @@ class Clients:
         self._gateway.client_unsent(connection, size, monotonic_us())
         self._on_event()
 
-    def is_stranger(self, connection: int) -> bool:
+    def is_unauthenticated(self, connection: int) -> bool:
         """Whether a client has yet to log in."""
-        return self._gateway.is_stranger(connection)
+        return self._gateway.is_unauthenticated(connection)
 
     def progressed(self, connection: int) -> None:
         """Notes that a client with unread replies is still sending."""
@@ -453,9 +453,9 @@ class Clients:
             size = max(SLICE_BYTES, refused.missing_bytes)
             refused.receive(data[:size].tobytes(), now)
             return data[size:], False
-        if connection in self._strangers and not self._gateway.is_stranger(connection):
+        if connection in self._strangers and not self._gateway.is_unauthenticated(connection):
             self._strangers.remove(connection)
-        least = STRANGER_SLICE_BYTES if connection in self._strangers else SLICE_BYTES
+        least = UNAUTHENTICATED_SLICE_BYTES if connection in self._strangers else SLICE_BYTES
         size = max(least, self._gateway.missing_bytes(connection))
         is_congested = self._gateway.client_data(connection, data[:size].tobytes(), now)
         return data[size:], is_congested

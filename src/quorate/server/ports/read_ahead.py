@@ -134,7 +134,7 @@ class ReadAhead:
         return self._spool in self._space.filling
 
     def _stall(self) -> None:
-        if not self._clients.is_stranger(self._connection):
+        if not self._clients.is_unauthenticated(self._connection):
             self._space.filling.add(self._spool)
             self._excused_until = self._loop.time() + EXCUSED_S
             self._regulate()

@@ -62,18 +62,18 @@ class NodeClient:
         self._has_news = asyncio.Event()
         self.id = clients.connected(self, addresses)
 
-    async def call(self, *words: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
+    async def call(self, *arguments: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
         """Returns the reply to a command, or raises `HttpError` if it is an error."""
-        return checked((await self.pipeline(words))[0])
+        return checked((await self.pipeline(arguments))[0])
 
     async def pipeline(self, *commands: Words) -> list[ReceivedReply]:
         """Returns the replies to commands, errors included."""
-        self._submit(b"".join(encode_command(*words) for words in commands))
+        self._submit(b"".join(encode_command(*arguments) for arguments in commands))
         return await self._take_replies(len(commands))
 
-    def submit(self, *words: bytes) -> None:
+    def submit(self, *arguments: bytes) -> None:
         """Sends a command; `next_reply` has to come before the next one."""
-        self._submit(encode_command(*words))
+        self._submit(encode_command(*arguments))
 
     async def next_reply(self) -> ReceivedReply:
         """Returns the reply to that command, which may be an error."""

@@ -79,10 +79,10 @@ async def add(visit: Visit) -> HttpResponse:
     wanted = visit.arguments(_New)
     await _check_may_order(visit, "ADD")
     new = await _new_node(visit, wanted.address)
-    words = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
+    arguments = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
     await _order(
         visit,
-        (*words, "LEARNER") if wanted.learner else words,
+        (*arguments, "LEARNER") if wanted.learner else arguments,
         lambda status: any(member.data_id == new.data_id for member in status.members),
     )
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
@@ -119,7 +119,7 @@ async def _check_may_order(visit: Visit, subcommand: str) -> None:
 
 async def _order(
     visit: Visit,
-    words: Words,
+    arguments: Words,
     is_done: Callable[[NodeStatus], bool],
     member: MemberStatus | None = None,
 ) -> None:
@@ -134,7 +134,7 @@ async def _order(
             return
         is_due = accepted_at is None or now() >= accepted_at + _REPEAT_AFTER_S
         if status.leader is not None and is_due:
-            reply = await _send(visit, status, words, member)
+            reply = await _send(visit, status, arguments, member)
             if not isinstance(reply, ErrorReply):
                 accepted_at, complaint = now(), "the leader has accepted it"
             elif reply.code in TEMPORARY_CODES or accepted_at is not None:
@@ -149,7 +149,9 @@ async def _order(
     )
 
 
-async def _send(visit: Visit, own: NodeStatus, words: Words, member: MemberStatus | None) -> object:
+async def _send(
+    visit: Visit, own: NodeStatus, arguments: Words, member: MemberStatus | None
+) -> object:
     """Sends an order to the leader that this node knows, and returns the reply."""
     assert own.leader is not None
     leader = own
@@ -164,7 +166,7 @@ async def _send(visit: Visit, own: NodeStatus, words: Words, member: MemberStatu
         if answer is None or not is_ours or answer.role != "leader":
             return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
         leader = answer
-    order = (*route, "QUORATE.MEMBER", *words, *order_conditions(leader, member))
+    order = (*route, "QUORATE.MEMBER", *arguments, *order_conditions(leader, member))
     (reply,) = await visit.client.pipeline(order)
     return reply
 

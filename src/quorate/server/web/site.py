@@ -121,7 +121,7 @@ class Site:
         with contextlib.ExitStack() as stack:
             client = NodeClient(running.clients, request.addresses)
             stack.callback(client.close)
-            if not running.node.gateway.is_stranger(client.id):  # no password is needed
+            if not running.node.gateway.is_unauthenticated(client.id):  # no password is needed
                 check_host(request, self._own_names)
             if access.login:  # alone: after a refusal, other commands would run as `default`
                 await client.call(*access.login)

@@ -4,7 +4,7 @@ from itertools import islice
 
 from quorate.admin.explanation import explanation
 from quorate.client.connection.ask import cluster_of, leader_among, parse_status
-from quorate.node.requests.relayed import MAX_QUESTIONS
+from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.server.web.messages import HttpResponse, json_response
@@ -12,7 +12,7 @@ from quorate.server.web.visit import Visit
 
 MAX_SHOWN_CLIENTS = 500
 MAX_SLOW_COMMANDS = 128
-_ASKED_TOGETHER = MAX_QUESTIONS // 2  # leaves room for another page, and for an operator
+_ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another page, and for an operator
 
 
 async def login(visit: Visit) -> HttpResponse:

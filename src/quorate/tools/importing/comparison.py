@@ -61,11 +61,11 @@ def note_keys(target: Target, keys: KeySet, console: Console) -> None:
 
 def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
     replies = side.read(database, commands)
-    for words, reply in zip(commands, replies, strict=True):
+    for arguments, reply in zip(commands, replies, strict=True):
         # WRONGTYPE shows that a writer has replaced the key; the switch notices that.
         if isinstance(reply, Exception) and not str(reply).startswith("WRONGTYPE"):
             whose = "source" if isinstance(side, Source) else "cluster"
-            raise ImportFailedError(f"the {whose} refuses {words[0].decode()}: {reply}")
+            raise ImportFailedError(f"the {whose} refuses {arguments[0].decode()}: {reply}")
     return replies
 
 
@@ -178,8 +178,8 @@ def _run(side: _Side, database: int, readings: list[_Reading]) -> list[int]:
                 sums[number] = end.value
         return following
 
-    for number, words in step(step(dict(enumerate(map(next, readings))))).items():
-        alone = {number: words}
+    for number, arguments in step(step(dict(enumerate(map(next, readings))))).items():
+        alone = {number: arguments}
         while alone:
             alone = step(alone)
     return sums

@@ -72,7 +72,7 @@ class Connection:
         return self.replies(len(commands))
 
     def send(self, commands: list[Words]) -> None:
-        self._socket.sendall(b"".join([encode_command(*words) for words in commands]))
+        self._socket.sendall(b"".join([encode_command(*arguments) for arguments in commands]))
 
     def replies(self, count: int) -> list[Any]:
         replies: list[Any] = []

@@ -64,9 +64,9 @@ class Deadlines:
         self._is_released = False
         self._held_before_ms = target.time_ms() + hold_ms
 
-    def hold(self, database: int, words: Words) -> Words:
+    def hold(self, database: int, arguments: Words) -> Words:
         """Notes what a translated command does to deadlines, and returns the command to send."""
-        match words:
+        match arguments:
             case [b"SET", name, value, b"PXAT", deadline]:
                 return [b"SET", name, value, b"PXAT", self._note((database, name), deadline)]
             case [b"PEXPIREAT", name, deadline]:
@@ -78,11 +78,11 @@ class Deadlines:
                     self._note((database, name), deadline, rest[2:]),
                     *rest,
                 ]
-        return words
+        return arguments
 
-    def follow(self, words: Words, written: list[Key], read: list[Key]) -> None:
+    def follow(self, arguments: Words, written: list[Key], read: list[Key]) -> None:
         """Lets rows move with their keys, and drops those that a command has made useless."""
-        match words:
+        match arguments:
             case [b"DEL" | b"UNLINK" | b"GETDEL" | b"MSET", *_] | [b"SET", _, _]:
                 for key in written:
                     self.forget(key)

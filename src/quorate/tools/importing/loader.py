@@ -61,11 +61,11 @@ def load_code(
 ) -> bytes | None:
     """Loads a library or script; returns its name or SHA-1, or None if it was skipped."""
     if isinstance(record, LibraryRecord):
-        kind, words = "library", [b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, record.code]
+        kind, arguments = "library", [b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, record.code]
     else:
-        kind, words = "script", [b"SCRIPT", b"LOAD", record.code]
+        kind, arguments = "script", [b"SCRIPT", b"LOAD", record.code]
     had_written = target.has_written
-    (reply,) = target.write(0, [words])
+    (reply,) = target.write(0, [arguments])
     if isinstance(reply, bytes):
         return reply
     target.has_written = had_written
@@ -92,7 +92,7 @@ class Loader:
         self,
         target: Target,
         skip: Callable[[Key, str], None],
-        prepare: Callable[[int, Words], Words] = lambda _database, words: words,
+        prepare: Callable[[int, Words], Words] = lambda _database, arguments: arguments,
         *,
         may_exist: bool,
     ) -> None:
@@ -133,9 +133,9 @@ class Loader:
         self._key, self._is_skipped = key, False
 
     def _queue(self, commands: list[Words]) -> None:
-        for words in commands:
-            self._batch.append(self._prepare(self._key[0], words))
-            self._batch_bytes += size_of(words) + _BYTES_PER_WORD * len(words)
+        for arguments in commands:
+            self._batch.append(self._prepare(self._key[0], arguments))
+            self._batch_bytes += size_of(arguments) + _BYTES_PER_WORD * len(arguments)
         if len(self._batch) >= _BATCH_COMMANDS or self._batch_bytes >= BATCH_BYTES:
             self._send()
 
@@ -157,15 +157,15 @@ class Loader:
             return
         (database, commands), self._sent = self._sent, None
         refused: dict[bytes, str] = {}
-        for words, reply in zip(commands, self._target.await_replies(), strict=True):
+        for arguments, reply in zip(commands, self._target.await_replies(), strict=True):
             if isinstance(reply, Exception):
                 check_fatal(reply)
-                if words[0] != b"DEL":  # the cluster has no key with a name that it refuses
-                    refused.setdefault(words[1], str(reply))
+                if arguments[0] != b"DEL":  # the cluster has no key with a name that it refuses
+                    refused.setdefault(arguments[1], str(reply))
         if not refused:
             return
         if database == self._key[0]:
-            self._batch = [words for words in self._batch if words[1] not in refused]
+            self._batch = [arguments for arguments in self._batch if arguments[1] not in refused]
             self._is_skipped |= self._key[1] in refused
         self._target.write(database, [[b"DEL", name] for name in refused])
         for name, reason in refused.items():

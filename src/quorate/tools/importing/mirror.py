@@ -29,7 +29,7 @@ from quorate.transfer.translation import Key
 
 
 class _Change(NamedTuple):
-    words: Words
+    arguments: Words
     written: list[Key]
     read: list[Key]
 
@@ -73,11 +73,11 @@ class Mirror:
         for step in steps:
             together: list[_Change] = []
             last = 0
-            for database, words in step.commands:
-                if database != last or words[0] in translation.ON_DATABASES:
+            for database, arguments in step.commands:
+                if database != last or arguments[0] in translation.ON_DATABASES:
                     self._enqueue(last, together)
                     together, last = [], database
-                changes = self._changes_of(database, words, source_time_ms)
+                changes = self._changes_of(database, arguments, source_time_ms)
                 if changes and any(key[0] != database for key in changes[0].written):
                     self._enqueue(database, together)
                     together = []
@@ -93,42 +93,42 @@ class Mirror:
         if together:
             self._queues.setdefault(database, []).append(together)
 
-    def _changes_of(self, database: int, words: Words, source_time_ms: int) -> list[_Change]:
-        name = words[0]
+    def _changes_of(self, database: int, arguments: Words, source_time_ms: int) -> list[_Change]:
+        name = arguments[0]
         if name in translation.WITHOUT_EFFECT:
             return []
-        self.writes += self.is_write(database, words, source_time_ms)
+        self.writes += self.is_write(database, arguments, source_time_ms)
         self.bitfields += name == b"BITFIELD"
         if name in translation.ON_DATABASES:
-            self._change_databases(database, words)
+            self._change_databases(database, arguments)
             return []
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
-        if self._deletes_hidden(database, words):
-            self.hidden.discard((database, words[1]))
+        if self._deletes_hidden(database, arguments):
+            self.hidden.discard((database, arguments[1]))
             return []
-        written, read = translation.keys_of(database, words) or (
-            self._ask_keys(database, words),
+        written, read = translation.keys_of(database, arguments) or (
+            self._ask_keys(database, arguments),
             [],
         )
-        commands = translation.translate(words)
+        commands = translation.translate(arguments)
         if (
             commands is None
             or self._is_unequal(written + read)
-            or self._is_unsure(database, words, source_time_ms)
+            or self._is_unsure(database, arguments, source_time_ms)
         ):
             self._mark_stale(written)
             return []
         self.deadlines.follow(commands[0], written, read)
         return [_Change(self.deadlines.hold(database, each), written, read) for each in commands]
 
-    def is_write(self, database: int, words: Words, source_time_ms: int) -> bool:
+    def is_write(self, database: int, arguments: Words, source_time_ms: int) -> bool:
         """Whether a command changes data, and is not the expiry of a key or of fields."""
         expiring_hash, self._expiring_hash = self._expiring_hash, None
-        if self._deletes_hidden(database, words):
+        if self._deletes_hidden(database, arguments):
             return False
-        match words:
+        match arguments:
             case [b"DEL" | b"UNLINK", name] if (database, name) == expiring_hash:
                 return False  # Valkey sends it when the last field has expired
             case [b"DEL" | b"UNLINK", name]:
@@ -137,21 +137,21 @@ class Mirror:
                 self._expiring_hash = database, name
                 deadlines = [self.deadlines.of((database, name), field) for field in fields]
             case _:
-                return words[0] not in translation.WITHOUT_EFFECT
+                return arguments[0] not in translation.WITHOUT_EFFECT
         return any(each is None or each > source_time_ms for each in deadlines)
 
-    def _deletes_hidden(self, database: int, words: Words) -> bool:
-        is_deletion = words[0] in {b"DEL", b"UNLINK"} and len(words) == 2
-        return is_deletion and (database, words[1]) in self.hidden
+    def _deletes_hidden(self, database: int, arguments: Words) -> bool:
+        is_deletion = arguments[0] in {b"DEL", b"UNLINK"} and len(arguments) == 2
+        return is_deletion and (database, arguments[1]) in self.hidden
 
-    def _is_unsure(self, database: int, words: Words, source_time_ms: int) -> bool:
+    def _is_unsure(self, database: int, arguments: Words, source_time_ms: int) -> bool:
         """Whether the command does not tell its effect on a field with a deadline.
 
         Redis 7.4 sends `HINCRBYFLOAT` as `HSET`, although only the second removes a deadline. And
         a source may take an expired field for missing before it has sent its `HDEL`. It then still
         sends a command that names this field, if the command has changed another one.
         """
-        match words:
+        match arguments:
             case [b"HSET", name, field, value] if parse_double(value) is not None:
                 return self.deadlines.of((database, name), field) is not None
             case [b"HINCRBY", name, field, _]:
@@ -174,20 +174,22 @@ class Mirror:
         for key in keys:
             self.stale.add(key)
 
-    def _ask_keys(self, database: int, words: Words) -> list[Key]:
-        if words[0] in translation.SCRIPTS:
+    def _ask_keys(self, database: int, arguments: Words) -> list[Key]:
+        if arguments[0] in translation.SCRIPTS:
             raise ImportFailedError(
                 "the source sends scripts instead of what they write, and a script may write any "
                 "key: run `CONFIG SET lua-replicate-commands yes` there, or upgrade it to Redis 7"
             )
-        keys = self._source.keys_of(database, words)
+        keys = self._source.keys_of(database, arguments)
         if not keys:
-            self._omissions.omit(f"the command {quoted(words[0])}", "Quorate does not have it")
+            self._omissions.omit(f"the command {quoted(arguments[0])}", "Quorate does not have it")
         return keys
 
-    def _change_databases(self, database: int, words: Words) -> None:
-        name, is_swap = words[0], words[0] == b"SWAPDB"
-        numbers = None if name == b"FLUSHALL" else [*map(int, words[1:])] if is_swap else [database]
+    def _change_databases(self, database: int, arguments: Words) -> None:
+        name, is_swap = arguments[0], arguments[0] == b"SWAPDB"
+        numbers = (
+            None if name == b"FLUSHALL" else [*map(int, arguments[1:])] if is_swap else [database]
+        )
         if self.foreign.has_any_of(numbers):
             raise ImportFailedError(
                 f"the source has executed {name.decode()}, which would also hit keys that the "
@@ -197,15 +199,15 @@ class Mirror:
         exists = [number < DATABASES for number in numbers or [0]]
         if all(exists):
             (reply,) = self._target.write(
-                database if name == b"FLUSHDB" else 0, [words if is_swap else [name]]
+                database if name == b"FLUSHDB" else 0, [arguments if is_swap else [name]]
             )
             if isinstance(reply, Exception):
                 raise ImportFailedError(f"the cluster refuses {name.decode()}: {reply}")
-        elif is_swap and (obstacle := translation.check_swap(int(words[1]), int(words[2]))):
+        elif is_swap and (obstacle := translation.check_swap(int(arguments[1]), int(arguments[2]))):
             raise ImportFailedError(f"{obstacle}: import while it does not do that")
         for table in (self.stale, self.skipped, self.hidden, self.deadlines.table):
             if is_swap:
-                table.swap(int(words[1]), int(words[2]))
+                table.swap(int(arguments[1]), int(arguments[2]))
             else:
                 table.clear(numbers)
 
@@ -229,8 +231,8 @@ class Mirror:
 
 def _request(together: list[_Change]) -> Words:
     if len(together) == 1:
-        return together[0].words
-    return [b"QUORATE.EXEC", b"0", *counted([change.words for change in together])]
+        return together[0].arguments
+    return [b"QUORATE.EXEC", b"0", *counted([change.arguments for change in together])]
 
 
 def _results(together: list[_Change], reply: Any) -> list[Any]:  # noqa: ANN401 - a reply
@@ -240,5 +242,5 @@ def _results(together: list[_Change], reply: Any) -> list[Any]:  # noqa: ANN401 
 def _has_failed(change: _Change, result: object) -> bool:
     check_fatal(result)
     return isinstance(result, Exception) or (
-        result == 0 and change.words[0] in translation.ANSWER_ONE
+        result == 0 and change.arguments[0] in translation.ANSWER_ONE
     )

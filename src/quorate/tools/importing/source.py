@@ -170,9 +170,9 @@ class Source:
             else:
                 return replies
 
-    def ask(self, *words: bytes) -> Any:  # noqa: ANN401 - a reply
+    def ask(self, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
         """Returns the reply to a command that has no reason to fail."""
-        return _checked(self.call([list(words)])[0], words[0])
+        return _checked(self.call([list(arguments)])[0], arguments[0])
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:
         selected, *replies = self.call([[b"SELECT", b"%d" % database], *commands])
@@ -190,8 +190,10 @@ class Source:
         """Executes reads, and returns their place in the stream of changes with their replies."""
         commands = [*_POSITION, *commands]
         transaction = [[b"MULTI"], *commands, [b"EXEC"]]
-        *_, results = map(_checked, self.call(transaction), [words[0] for words in transaction])
-        text, date, *replies = map(_checked, results, [words[0] for words in commands])
+        *_, results = map(
+            _checked, self.call(transaction), [arguments[0] for arguments in transaction]
+        )
+        text, date, *replies = map(_checked, results, [arguments[0] for arguments in commands])
         return self._position_of(text, date), replies
 
     def _position_of(self, text: bytes, date: list[bytes]) -> Position:
@@ -247,9 +249,9 @@ class Source:
             is_hidden = kind == b"none" and usage is not None
             yield Fetched(key, kind, payload, None if ms < 0 else start_ms + ms, is_hidden)
 
-    def keys_of(self, database: int, words: Words) -> list[Key]:
+    def keys_of(self, database: int, arguments: Words) -> list[Key]:
         """Returns the keys of a command that Quorate does not know."""
-        (names,) = self.call([[b"COMMAND", b"GETKEYS", *words]])
+        (names,) = self.call([[b"COMMAND", b"GETKEYS", *arguments]])
         return [(database, name) for name in names] if isinstance(names, list) else []
 
     def libraries(self) -> list[bytes]:

@@ -8,10 +8,10 @@ from typing import Any
 from quorate.client.connection.access import Access
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError
-from quorate.client.core.pipelines.failover import NoRouteError, Route
+from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import next_run
-from quorate.client.core.pipelines.sender import Courier
+from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult, Steps, Words
 from quorate.kv.data.keyspace import DATABASES
 from quorate.runtime.clock import monotonic_us
@@ -66,8 +66,8 @@ class Target:
 
     def _new_route(self, timeout_us: int) -> None:
         rng = random.Random()
-        self._route = Route(self._cluster, timeout_us, rng, self._pin)
-        self._courier = Courier(self._cluster, self._route, rng)
+        self._route = Failover(self._cluster, timeout_us, rng, self._pin)
+        self._sender = Sender(self._cluster, self._route, rng)
         self._database = 0
 
     def connect(self) -> None:
@@ -87,11 +87,11 @@ class Target:
             self._under_way = None
         self.close()
 
-    def ask(self, database: int, *words: bytes) -> Any:  # noqa: ANN401 - a reply
+    def ask(self, database: int, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
         """Returns the reply to a read that has no reason to fail."""
-        (reply,) = self.read(database, [list(words)])
+        (reply,) = self.read(database, [list(arguments)])
         if isinstance(reply, Exception):
-            raise ClusterLostError(f"the cluster refuses {words[0].decode()}: {reply}")
+            raise ClusterLostError(f"the cluster refuses {arguments[0].decode()}: {reply}")
         return reply
 
     def count_keys(self) -> int:
@@ -126,7 +126,7 @@ class Target:
     def _begin(self, steps: Steps[list[Any]]) -> None:
         assert self._under_way is None
         self._route.begin(monotonic_us(), is_linked=self._connection is not None)
-        self._courier.begin()
+        self._sender.begin()
         call = self._drive(steps)
         next(call)
         self._under_way = call
@@ -146,11 +146,11 @@ class Target:
         assert commands
         if database != self._database:
             select = [b"SELECT", b"%d" % database]
-            (reply,) = yield from self._courier.read([select])
+            (reply,) = yield from self._sender.read([select])
             if isinstance(reply, Exception):
                 raise ClusterLostError(f"the cluster refuses SELECT: {reply}")
             self._route.settings["select"], self._database = select, database
-        send = self._courier.write if is_write else self._courier.read
+        send = self._sender.write if is_write else self._sender.read
         replies: list[Any] = []
         while len(replies) < len(commands):
             replies += yield from send(next_run(commands, len(replies)))

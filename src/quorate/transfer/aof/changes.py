@@ -80,7 +80,7 @@ class UnknownCommandError(Exception):
 
 
 def changes_of(
-    database: int, words: Words, now_ms: int, field_deadlines: FieldDeadlines
+    database: int, arguments: Words, now_ms: int, field_deadlines: FieldDeadlines
 ) -> Iterator[Change]:
     """Yields the changes of a command on keys.
 
@@ -89,10 +89,10 @@ def changes_of(
         ValueError, IndexError: the arguments do not fit the command.
         SourceError: the payload of `RESTORE` is damaged.
     """
-    if words[0] in {b"RESTORE", b"RESTORE-ASKING"}:
-        yield from _restored(database, words, now_ms)
+    if arguments[0] in {b"RESTORE", b"RESTORE-ASKING"}:
+        yield from _restored(database, arguments, now_ms)
         return
-    for plain in _rewritten(database, words, now_ms, field_deadlines):
+    for plain in _rewritten(database, arguments, now_ms, field_deadlines):
         for part in _in_parts(plain):
             for change in _changes_of_plain(database, part):
                 yield _within_databases(change)
@@ -105,37 +105,39 @@ def _within_databases(change: Change) -> Change:
     return Change([], change.written, change.read, obstacle)
 
 
-def _changes_of_plain(database: int, words: Words) -> Iterator[Change]:
-    name = words[0]
+def _changes_of_plain(database: int, arguments: Words) -> Iterator[Change]:
+    name = arguments[0]
     if name == b"PFCOUNT":  # it has only stored its count
         return
-    if (keys := keys_of(database, words)) is None:
+    if (keys := keys_of(database, arguments)) is None:
         raise UnknownCommandError
     written, read = keys
-    commands = [words] if name in _COMPUTED else translate(words)
-    if commands is None or len(words) > MAX_WORDS:
-        yield Change([], written, [], _why_not(words))
+    commands = [arguments] if name in _COMPUTED else translate(arguments)
+    if commands is None or len(arguments) > MAX_WORDS:
+        yield Change([], written, [], _why_not(arguments))
     elif name in _MOVING:
         source, destination = written
         yield Change(commands, [destination], [source])
         if source != destination:  # the key is gone also if the cluster refuses the move
             yield Change([[b"DEL", source[1]]], [source], [])
     elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
-        used = DATA_COMMANDS[name].used_keys(words) if name not in {b"SET", b"DEL"} else []
+        used = DATA_COMMANDS[name].used_keys(arguments) if name not in {b"SET", b"DEL"} else []
         names = [key for key, _ in used]
         yield Change(commands, written, read + [k for k in written if names.count(k[1]) > 1])
     else:
         yield Change(commands, written, read + written)
 
 
-def _why_not(words: Words) -> str:
-    if words[0].startswith(b"X"):
+def _why_not(arguments: Words) -> str:
+    if arguments[0].startswith(b"X"):
         return "Quorate does not have the type stream"
-    return f"Quorate cannot repeat its {words[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
+    return (
+        f"Quorate cannot repeat its {arguments[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
+    )
 
 
-def _restored(database: int, words: Words, now_ms: int) -> Iterator[Change]:
-    _, name, ttl, payload, *options = words
+def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[Change]:
+    _, name, ttl, payload, *options = arguments
     start_ms = 0 if b"ABSTTL" in map(bytes.upper, options) else now_ms
     deadline_ms = start_ms + int(ttl) if int(ttl) else None
     keys = [(database, name)]
@@ -150,10 +152,10 @@ def _restored(database: int, words: Words, now_ms: int) -> Iterator[Change]:
 
 
 def _rewritten(
-    database: int, words: Words, now_ms: int, field_deadlines: FieldDeadlines
+    database: int, arguments: Words, now_ms: int, field_deadlines: FieldDeadlines
 ) -> list[Words]:
     """Returns commands with the same effect, in the forms that Redis 7 sends to a replica."""
-    match words:
+    match arguments:
         case [b"SET", name, value, *options]:
             return _set(name, value, _expiry(options, now_ms))
         case [b"SETEX" | b"PSETEX" as command, name, time, value]:
@@ -184,20 +186,20 @@ def _rewritten(
                     if all(_is_met(each.upper(), old_ms, int(deadline)) for each in conditions)
                 ]
             return [expire_fields(name, deadline, part) for part in _parts(fields, PART_MEMBERS)]
-    return [words]
+    return [arguments]
 
 
 def _expiry(options: Words, now_ms: int) -> Words:
     """Returns `PXAT ms`, `KEEPTTL` or nothing. The conditions among the options were met."""
-    words = iter(options)
-    for word in map(bytes.upper, words):
+    arguments = iter(options)
+    for word in map(bytes.upper, arguments):
         if word == b"KEEPTTL":
             return [word]
         if word in _UNITS:
             unit_ms, is_relative = _UNITS[word]
-            return [b"PXAT", b"%d" % (int(next(words, b"")) * unit_ms + now_ms * is_relative)]
+            return [b"PXAT", b"%d" % (int(next(arguments, b"")) * unit_ms + now_ms * is_relative)]
         if word.startswith(b"IF"):  # such as `IFEQ value`
-            next(words, b"")
+            next(arguments, b"")
     return []
 
 
@@ -210,12 +212,12 @@ def _set(name: bytes, value: bytes, expiry: Words) -> list[Words]:
 
 def _set_each(pairs: Words, expiry: Words) -> list[Words]:
     named = zip(pairs[::2], pairs[1::2], strict=True)
-    return [words for name, value in named for words in _set(name, value, expiry)]
+    return [arguments for name, value in named for arguments in _set(name, value, expiry)]
 
 
-def _split_at_fields(words: Words) -> tuple[Words, Words]:
-    marker = [word.upper() for word in words[:8]].index(b"FIELDS")
-    return words[:marker], words[marker + 2 :]
+def _split_at_fields(arguments: Words) -> tuple[Words, Words]:
+    marker = [word.upper() for word in arguments[:8]].index(b"FIELDS")
+    return arguments[:marker], arguments[marker + 2 :]
 
 
 def _set_fields(
@@ -237,19 +239,19 @@ def _is_met(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
     return {b"XX": True, b"GT": new_ms > old_ms, b"LT": new_ms < old_ms}.get(condition, False)
 
 
-def _in_parts(words: Words) -> list[Words]:
+def _in_parts(arguments: Words) -> list[Words]:
     """Cuts a command with more members than one request takes."""
-    if words[0] not in _WORDS_PER_MEMBER:
-        return [words]
-    size = size_of(words)
-    if len(words) <= 2 * PART_MEMBERS and size <= MAX_BYTES:
-        return [words]
+    if arguments[0] not in _WORDS_PER_MEMBER:
+        return [arguments]
+    size = size_of(arguments)
+    if len(arguments) <= 2 * PART_MEMBERS and size <= MAX_BYTES:
+        return [arguments]
     start = 2
-    while words[0] == b"ZADD" and words[start].upper() in _ZADD_OPTIONS:
+    while arguments[0] == b"ZADD" and arguments[start].upper() in _ZADD_OPTIONS:
         start += 1
-    length = _WORDS_PER_MEMBER[words[0]] * (PART_MEMBERS if size <= MAX_BYTES else 1)
-    return [words[:start] + part for part in _parts(words[start:], length)]
+    length = _WORDS_PER_MEMBER[arguments[0]] * (PART_MEMBERS if size <= MAX_BYTES else 1)
+    return [arguments[:start] + part for part in _parts(arguments[start:], length)]
 
 
-def _parts(words: Words, length: int) -> list[Words]:
-    return [words[start : start + length] for start in range(0, len(words), length)]
+def _parts(arguments: Words, length: int) -> list[Words]:
+    return [arguments[start : start + length] for start in range(0, len(arguments), length)]

@@ -23,9 +23,9 @@ class Libraries:
             name = record.code
         self._by_name[name] = record
 
-    def execute(self, words: Words) -> None:
+    def execute(self, arguments: Words) -> None:
         """Executes `FUNCTION`. Raises `ValueError` or `IndexError` for unknown arguments."""
-        match words[1].upper(), words[2:]:
+        match arguments[1].upper(), arguments[2:]:
             case b"LOAD", [*_, code]:
                 self.add(LibraryRecord(code))
             case b"DELETE", [name]:
@@ -38,4 +38,4 @@ class Libraries:
                 for record in read_libraries(payload):
                     self.add(record)
             case _:
-                raise ValueError(words[1])
+                raise ValueError(arguments[1])

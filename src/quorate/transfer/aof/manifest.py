@@ -41,8 +41,8 @@ def files_of(manifest: bytes) -> list[bytes]:
 
 def _parse(text: bytes, number: int) -> _Line:
     try:
-        words = split_inline(text.strip())
-        fields = dict(zip(map(bytes.lower, words[::2]), words[1::2], strict=True))
+        arguments = split_inline(text.strip())
+        fields = dict(zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True))
         line = _Line(fields[b"file"], int(fields[b"seq"]), fields[b"type"])
     except (ProtocolError, KeyError, ValueError):
         raise _damaged(f"line {number} cannot be read") from None

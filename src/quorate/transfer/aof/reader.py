@@ -42,8 +42,8 @@ class CommandReader:
         """
         database = 0
         try:
-            while (words := self._next_command()) is not None:
-                match words:
+            while (arguments := self._next_command()) is not None:
+                match arguments:
                     case [b"SELECT", number] if number.isdigit() and len(number) < 10:
                         database = int(number)
                     case [b"SELECT", *_]:
@@ -53,7 +53,7 @@ class CommandReader:
                     case [b"EXEC"]:
                         pass
                     case _:
-                        yield database, words
+                        yield database, arguments
                 self.offset = self._position
         except _CutOffError:
             return
@@ -62,10 +62,10 @@ class CommandReader:
     def _find_exec(self) -> None:
         """Looks ahead, so that a transaction of any size needs no memory."""
         start = self._position
-        while (words := self._next_command()) != [b"EXEC"]:
-            if words is None:
+        while (arguments := self._next_command()) != [b"EXEC"]:
+            if arguments is None:
                 raise _CutOffError
-            if words == [b"MULTI"]:
+            if arguments == [b"MULTI"]:
                 raise self._damaged("a transaction has no EXEC")
         self._position = self._file.seek(start)
 
@@ -73,11 +73,11 @@ class CommandReader:
         while self._position < self._size:
             line = self._line()
             if not line.startswith(b"#"):  # an annotation, such as `#TS:1700000000`
-                words = [self._argument() for _ in range(self._number(line, b"*"))]
-                if not words:
+                arguments = [self._argument() for _ in range(self._number(line, b"*"))]
+                if not arguments:
                     raise self._damaged("a command has no name")
-                words[0] = words[0].upper()
-                return words
+                arguments[0] = arguments[0].upper()
+                return arguments
         return None
 
     def _line(self) -> bytes:

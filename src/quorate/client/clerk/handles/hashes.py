@@ -42,10 +42,10 @@ class HashHandle(Handle[Mode_co]):
     @Write
     def update(self, values: ByName[bytes | str]) -> Operation[int]:
         """Does as `put` for several fields; returns the number of new ones."""
-        words = []
+        arguments = []
         for field, value in zip(encode_all("field", values), values.values(), strict=True):
-            words += [field, encode("value", value)]
-        return self._command(integer, b"HSET", *words)
+            arguments += [field, encode("value", value)]
+        return self._command(integer, b"HSET", *arguments)
 
     @Write
     def increment(self, field: bytes | str, by: int = 1) -> Operation[int]:

@@ -147,14 +147,14 @@ class SortedSetHandle(Handle[Mode_co]):
 
 def _scores(scores: ByName[float], only_if: Condition | None) -> list[bytes]:
     """Returns the arguments of `ZADD` after its key."""
-    words = [b"CH"]
+    arguments = [b"CH"]
     if only_if is not None:
         if only_if not in _CONDITIONS:
             raise ValueError(f"only_if must be one of {', '.join(_CONDITIONS)}; got {only_if!r}")
-        words.append(_CONDITIONS[only_if])
+        arguments.append(_CONDITIONS[only_if])
     for member, score in zip(encode_all("member", scores), scores.values(), strict=True):
-        words += [encode_float("score", score), member]
-    return words
+        arguments += [encode_float("score", score), member]
+    return arguments
 
 
 def _bounds(low: float, high: float) -> tuple[bytes, bytes]:

@@ -9,10 +9,10 @@ from typing import Any
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import CommandError
-from quorate.client.core.pipelines.failover import NoRouteError, Route
+from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
-from quorate.client.core.pipelines.sender import Courier, counted
+from quorate.client.core.pipelines.sender import Sender, counted
 from quorate.client.core.pipelines.steps import Steps, Words
 from quorate.node.parsing.parser import COMMANDS
 
@@ -34,8 +34,8 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
 """As a node does, the client executes these after the transaction."""
 
 
-class Conversation:
-    """One connection as the program sees it. The arguments are those of `Route`."""
+class ClientState:
+    """One connection as the program sees it. The arguments are those of `Failover`."""
 
     def __init__(
         self,
@@ -44,11 +44,11 @@ class Conversation:
         rng: random.Random,
         pin: ClusterPin | None = None,
     ) -> None:
-        self._route = Route(cluster, timeout_us, rng, pin)
-        self._courier = Courier(cluster, self._route, rng)
+        self._failover = Failover(cluster, timeout_us, rng, pin)
+        self._sender = Sender(cluster, self._failover, rng)
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
-        self._watched_in = 0  # `Route.moves` at the first watched key
+        self._watched_in = 0  # `Failover.moves` at the first watched key
 
     def call(self, commands: list[Words], now: int, *, is_linked: bool) -> Steps[list[Any]]:
         """Executes commands in order, each once; returns their replies, errors included.
@@ -64,106 +64,108 @@ class Conversation:
             OutcomeUnknownError: the first commands are executed once, and it is not known how many.
             Exception: a refusal that the driver has reported; nothing was executed.
         """
-        self._route.begin(now, is_linked=is_linked)
-        self._courier.begin()
+        self._failover.begin(now, is_linked=is_linked)
+        self._sender.begin()
         replies: list[Any] = []
         try:
             while len(replies) < len(commands):
-                words = commands[len(replies)]
+                arguments = commands[len(replies)]
                 if self._queue is not None:
-                    replies.append((yield from self._in_transaction(words, self._queue)))
-                elif (handling := handling_of(words)) is Handling.ALONE:
-                    replies.append((yield from self._alone(words)))
+                    replies.append((yield from self._in_transaction(arguments, self._queue)))
+                elif (handling := handling_of(arguments)) is Handling.ALONE:
+                    replies.append((yield from self._alone(arguments)))
                 else:
-                    send = self._courier.write if handling is Handling.WRITE else self._courier.read
+                    send = self._sender.write if handling is Handling.WRITE else self._sender.read
                     replies += yield from send(next_run(commands, len(replies)))
         except NoRouteError as failure:
-            raise self._courier.error_for(failure) from None
+            raise self._sender.error_for(failure) from None
         return replies
 
     def drop_queue(self) -> None:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
         self._queue = None
 
-    def _alone(self, words: Words) -> Steps[Any]:
-        name, _ = COMMANDS[words[0].upper()].permission(words)
+    def _alone(self, arguments: Words) -> Steps[Any]:
+        name, _ = COMMANDS[arguments[0].upper()].permission(arguments)
         match name:
-            case "multi" if len(words) == 1:
+            case "multi" if len(arguments) == 1:
                 self._queue = []
                 return b"OK"
-            case "watch" if len(words) > 1:
-                return (yield from self._watch(words[1:]))
-            case "unwatch" if len(words) == 1:
+            case "watch" if len(arguments) > 1:
+                return (yield from self._watch(arguments[1:]))
+            case "unwatch" if len(arguments) == 1:
                 self._watched = {}
                 return b"OK"
-            case "reset" if len(words) == 1:
-                self._queue, self._watched, self._route.settings = None, {}, {}
-                self._route.unlink()
+            case "reset" if len(arguments) == 1:
+                self._queue, self._watched, self._failover.settings = None, {}, {}
+                self._failover.unlink()
                 return b"RESET"
             case "select" if self._watched:
                 return CommandError("SELECT after WATCH is not supported: use another client")
             case _:
-                return (yield from self._on_node(name, words))
+                return (yield from self._on_node(name, arguments))
 
-    def _on_node(self, name: str, words: Words) -> Steps[Any]:
+    def _on_node(self, name: str, arguments: Words) -> Steps[Any]:
         match name:
             case "auth":
-                return (yield from self._log_in(words))
-            case "hello" if len(words) > 1:
+                return (yield from self._log_in(arguments))
+            case "hello" if len(arguments) > 1:
                 return CommandError("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
                 return CommandError("CLIENT REPLY is not supported: each call needs its reply")
             case "monitor":
                 return CommandError("MONITOR is not supported here: use redis.Redis for one node")
             case _ if name in _NOT_REPEATED:
-                return (yield from self._courier.send_once(words))
-        (reply,) = yield from self._courier.read([words])
+                return (yield from self._sender.send_once(arguments))
+        (reply,) = yield from self._sender.read([arguments])
         if name in _SETTINGS and not isinstance(reply, Exception):
-            self._route.settings[name] = words
+            self._failover.settings[name] = arguments
         return reply
 
-    def _log_in(self, words: Words) -> Steps[Any]:
-        route, before = self._route, self._route.settings
+    def _log_in(self, arguments: Words) -> Steps[Any]:
+        failover, before = self._failover, self._failover.settings
         try:
-            yield from route.link()
+            yield from failover.link()
         except NoRouteError as failure:
             if failure.refusal is None:
                 raise
-            route.settings = before | {"auth": words}  # the earlier password may have been changed
+            failover.settings = before | {
+                "auth": arguments
+            }  # the earlier password may have been changed
         try:
-            (reply,) = yield from self._courier.read([words])
+            (reply,) = yield from self._sender.read([arguments])
         finally:
-            route.settings = before
+            failover.settings = before
         if not isinstance(reply, Exception):
-            route.settings["auth"] = words
-            route.user = words[1] if len(words) > 2 else b"default"
+            failover.settings["auth"] = arguments
+            failover.user = arguments[1] if len(arguments) > 2 else b"default"
         return reply
 
     def _watch(self, keys: Words) -> Steps[Any]:
-        (found,) = yield from self._courier.read([[b"QUORATE.WATCH", *keys]])
+        (found,) = yield from self._sender.read([[b"QUORATE.WATCH", *keys]])
         if isinstance(found, Exception):
             return found
         if not self._watched:
-            self._watched_in = self._route.moves
+            self._watched_in = self._failover.moves
         for key, (index, exists) in zip(keys, found, strict=True):
             self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
         return b"OK"
 
-    def _in_transaction(self, words: Words, queue: list[Words]) -> Steps[Any]:
-        match words[0].upper():
+    def _in_transaction(self, arguments: Words, queue: list[Words]) -> Steps[Any]:
+        match arguments[0].upper():
             case b"EXEC":
                 return (yield from self._execute(queue))
             case b"DISCARD":
                 self._queue, self._watched = None, {}
                 return b"OK"
             case b"RESET":
-                return (yield from self._alone(words))
+                return (yield from self._alone(arguments))
             case b"MULTI":
                 return CommandError("MULTI calls can not be nested")
             case b"WATCH":
                 return CommandError("WATCH inside MULTI is not allowed")
             case _:
-                queue.append(words)
+                queue.append(arguments)
                 return b"QUEUED"
 
     def _execute(self, queue: list[Words]) -> Steps[Any]:
@@ -175,8 +177,8 @@ class Conversation:
             n: each for n, each in enumerate(queue) if each[0].upper() in _LOCAL_IN_TRANSACTIONS
         }
         request += counted([[b"PING"] if n in local else each for n, each in enumerate(queue)])
-        (reply,) = yield from self._courier.write([request], watched_in)
+        (reply,) = yield from self._sender.write([request], watched_in)
         if isinstance(reply, list):
-            for position, words in local.items():
-                reply[position] = yield from self._alone(words)
+            for position, arguments in local.items():
+                reply[position] = yield from self._alone(arguments)
         return reply

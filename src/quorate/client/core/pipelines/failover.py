@@ -59,7 +59,7 @@ def is_busy(reply: object) -> bool:
     return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
 
 
-class Route:
+class Failover:
     """The way of one connection to the cluster.
 
     Args:

@@ -35,9 +35,9 @@ _HANDLING = {
 _SCRIPTING = frozenset(name for name, command in COMMANDS.items() if command.is_scripting)
 
 
-def handling_of(words: Words) -> Handling:
+def handling_of(arguments: Words) -> Handling:
     """Returns how to send a command. An unknown one may be a write of a later release."""
-    return _HANDLING.get(words[0].upper(), Handling.WRITE)
+    return _HANDLING.get(arguments[0].upper(), Handling.WRITE)
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
@@ -46,10 +46,10 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
     own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
     end, scripts = begin + 1, 0
     for position in range(begin, min(len(commands), begin + MAX_RUN_COMMANDS)):
-        words = commands[position]
-        handling = handling_of(words)
-        room -= sum(map(len, words)) + _BYTES_PER_WORD * len(words)
-        scripts += words[0].upper() in _SCRIPTING
+        arguments = commands[position]
+        handling = handling_of(arguments)
+        room -= sum(map(len, arguments)) + _BYTES_PER_WORD * len(arguments)
+        scripts += arguments[0].upper() in _SCRIPTING
         if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
             break
         if handling is own or not is_batch:

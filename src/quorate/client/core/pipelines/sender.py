@@ -11,7 +11,7 @@ from quorate.client.core.errors import (
     SessionExpiredError,
     meaning_of,
 )
-from quorate.client.core.pipelines.failover import NoRouteError, Route, is_busy
+from quorate.client.core.pipelines.failover import Failover, NoRouteError, is_busy
 from quorate.client.core.pipelines.known_cluster import BatchSession, KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
 from quorate.node.parsing.parser import MAX_TOKEN
@@ -23,18 +23,18 @@ _MOVED = "the cluster was replaced by a restored one, which may lack them"
 def counted(commands: list[Words]) -> Words:
     """Returns the commands in a row, each after the number of its words."""
     row: Words = []
-    for words in commands:
-        row.append(b"%d" % len(words))
-        row += words
+    for arguments in commands:
+        row.append(b"%d" % len(arguments))
+        row += arguments
     return row
 
 
-class Courier:
+class Sender:
     """Sends the commands of one connection, and knows what may have become of them."""
 
-    def __init__(self, cluster: KnownCluster, route: Route, rng: random.Random) -> None:
+    def __init__(self, cluster: KnownCluster, failover: Failover, rng: random.Random) -> None:
         self._cluster = cluster
-        self._route = route
+        self._failover = failover
         self._rng = rng
         self.begin()
 
@@ -42,7 +42,7 @@ class Courier:
         """Begins a call."""
         self._has_written = False  # an answered command of the call may have changed something
         self._is_in_doubt = False  # an unanswered one may have, or may later
-        self._moves = self._route.moves  # of the cluster that the call has used last
+        self._moves = self._failover.moves  # of the cluster that the call has used last
 
     def error_for(self, failure: NoRouteError) -> Exception:
         """Returns the exception that tells the outcome of a call that ends here."""
@@ -52,14 +52,14 @@ class Courier:
 
     def _link(self) -> Steps[None]:
         """Finds a node. The writes of one call never go to two clusters."""
-        yield from self._route.link()
-        if self._route.moves != self._moves and (self._has_written or self._is_in_doubt):
+        yield from self._failover.link()
+        if self._failover.moves != self._moves and (self._has_written or self._is_in_doubt):
             raise NoRouteError(_MOVED)
-        self._moves = self._route.moves
+        self._moves = self._failover.moves
 
     def _exchange(self, commands: list[Words]) -> Steps[StepResult]:
         yield from self._link()
-        return (yield from self._route.exchange(commands))
+        return (yield from self._failover.exchange(commands))
 
     def read(self, commands: list[Words]) -> Steps[list[Any]]:
         """Sends commands that may be executed any number of times."""
@@ -72,17 +72,17 @@ class Courier:
                     trouble = reply
                     break
                 replies.append(reply)
-                self._route.note_progress()
+                self._failover.note_progress()
             if trouble is None:
                 return replies
             if result.is_refusal:
                 raise NoRouteError(str(trouble), trouble)
-            yield from self._route.move_on(trouble)
+            yield from self._failover.move_on(trouble)
 
-    def send_once(self, words: Words) -> Steps[Any]:
+    def send_once(self, arguments: Words) -> Steps[Any]:
         """Sends a change that no session can carry; again only if it was not executed."""
         while True:
-            result = yield from self._exchange([words])
+            result = yield from self._exchange([arguments])
             reply = result.failure or result.replies[0]
             if result.is_refusal:
                 raise NoRouteError(str(reply), reply)
@@ -90,21 +90,21 @@ class Courier:
                 raise OutcomeUnknownError(f"{_UNKNOWN} ({reply})")
             if result.failure is None and not is_busy(reply):
                 self._has_written = True
-                self._route.note_progress()
+                self._failover.note_progress()
                 return reply
-            yield from self._route.move_on(reply)
+            yield from self._failover.move_on(reply)
 
     def write(self, commands: list[Words], watched_in: int | None = None) -> Steps[list[Any]]:
         """Sends commands as a batch of a session.
 
         Args:
             commands: the batch.
-            watched_in: for a transaction, `Route.moves` at its `WATCH`. In a later cluster it is
+            watched_in: for a transaction, `Failover.moves` at its `WATCH`. In a later cluster it is
                 not sent, and its reply is that for a watched key that has changed.
         """
         yield from self._link()
-        idle = self._cluster.idle_sessions(self._route.user)
-        session = idle.borrow(self._route.now)
+        idle = self._cluster.idle_sessions(self._failover.user)
+        session = idle.borrow(self._failover.now)
         try:
             while True:
                 if session is None:
@@ -127,13 +127,13 @@ class Courier:
             reply = result.failure or result.replies[0]
             if isinstance(reply, int):
                 return BatchSession(reply, token, result.now)
-            yield from self._route.move_on(reply)
+            yield from self._failover.move_on(reply)
 
     def _write_in(
         self, session: BatchSession, commands: list[Words], watched_in: int | None
     ) -> Steps[list[Any] | None]:
         """Returns the replies; None if the session has expired."""
-        first_seq, session.used_at = session.next_seq, self._route.now
+        first_seq, session.used_at = session.next_seq, self._failover.now
         session.next_seq += len(commands)
         replies: list[Any] = []
         while rest := commands[len(replies) :]:
@@ -141,17 +141,19 @@ class Courier:
             if watched_in not in {None, self._moves}:
                 return [None]
             numbers = [b"%d" % n for n in (session.id, session.token, first_seq + len(replies))]
-            result = yield from self._route.exchange([[b"QUORATE.BATCH", *numbers, *counted(rest)]])
+            result = yield from self._failover.exchange(
+                [[b"QUORATE.BATCH", *numbers, *counted(rest)]]
+            )
             if result.failure is not None:
                 self._is_in_doubt |= result.is_sent
-                yield from self._route.move_on(result.failure)
+                yield from self._failover.move_on(result.failure)
                 continue
             (reply,) = result.replies
             if isinstance(reply, list):
                 replies += reply[1:]
                 # The node may have submitted the batch twice, and the copy may get further.
                 self._has_written, self._is_in_doubt = True, len(replies) < len(commands)
-                self._route.note_write()
+                self._failover.note_write()
                 continue
             code = _code(reply)
             match meaning_of(code):
@@ -165,7 +167,7 @@ class Courier:
                     raise OutcomeUnknownError(f"{_UNKNOWN} (sending it again was refused: {reply})")
                 case meaning:
                     self._is_in_doubt |= meaning is Meaning.UNKNOWN
-                    yield from self._route.move_on(reply)
+                    yield from self._failover.move_on(reply)
         return replies
 
 

@@ -9,7 +9,7 @@ from quorate.kv.commands.geo.options import parse_position, parse_unit_m
 from quorate.kv.commands.sorted_sets.basic import zadd
 from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
 from quorate.protocol.doubles import format_double
@@ -37,12 +37,12 @@ def position_reply(score: float) -> Reply:
     return [DoubleText((b"%.17f" % each).rstrip(b"0").rstrip(b".")) for each in position_of(score)]
 
 
-def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
+def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
     """Yields the score of each member, with pause points."""
-    places = call.collection(key, SortedSet)
-    call.spend(POSITION_STEPS * len(members))
-    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(members))
-    call.check_reply(POSITION_BYTES * len(members))
+    places = context.collection(key, SortedSet)
+    context.spend(POSITION_STEPS * len(members))
+    context.spend_from_level_7(FURTHER_POSITION_STEPS * len(members))
+    context.check_reply(POSITION_BYTES * len(members))
     for part in in_parts(members, POSITIONS_PER_PART):
         yield from map(places.get, part)
 
@@ -52,35 +52,35 @@ def _scores(call: Call, key: bytes, members: tuple[bytes, ...]) -> Iterator[floa
     "write denyoom",
     "Adds members with positions to a sorted set, or moves them. Answers how many of them are new.",
 )
-def geoadd(call: Call, key: bytes, *words: bytes) -> Reply:
-    call.spend(POSITION_STEPS * len(words) // 3)
-    call.spend_from_level_7(FURTHER_POSITION_STEPS * len(words) // 3)
+def geoadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    context.spend(POSITION_STEPS * len(arguments) // 3)
+    context.spend_from_level_7(FURTHER_POSITION_STEPS * len(arguments) // 3)
     first, options = 0, set()
-    while first < len(words) and (option := words[first].upper()) in {b"NX", b"XX", b"CH"}:
+    while first < len(arguments) and (option := arguments[first].upper()) in {b"NX", b"XX", b"CH"}:
         pause_point()
         options.add(option)
         first += 1
-    if (len(words) - first) % 3 or options >= {b"NX", b"XX"}:
+    if (len(arguments) - first) % 3 or options >= {b"NX", b"XX"}:
         raise syntax_error()
-    pairs = [*words[:first]]
-    for starts in in_parts(range(first, len(words), 3), POSITIONS_PER_PART):
+    pairs = [*arguments[:first]]
+    for starts in in_parts(range(first, len(arguments), 3), POSITIONS_PER_PART):
         for start in starts:
-            longitude, latitude, member = words[start : start + 3]
+            longitude, latitude, member = arguments[start : start + 3]
             pairs += format_double(score_at(parse_position(longitude, latitude))), member
-    return zadd(call, key, *pairs)
+    return zadd(context, key, *pairs)
 
 
 @geo_command(
     "GEOPOS key [member ...]", "readonly", "Longitude and latitude of each member, or nil."
 )
-def geopos(call: Call, key: bytes, *members: bytes) -> Reply:
-    scores = _scores(call, key, members)
+def geopos(context: Context, key: bytes, *members: bytes) -> Reply:
+    scores = _scores(context, key, members)
     return [NULL_ARRAY if score is None else position_reply(score) for score in scores]
 
 
 @geo_command("GEOHASH key [member ...]", "readonly", "The standard geohash of each member, or nil.")
-def geohash(call: Call, key: bytes, *members: bytes) -> Reply:
-    scores = _scores(call, key, members)
+def geohash(context: Context, key: bytes, *members: bytes) -> Reply:
+    scores = _scores(context, key, members)
     return [None if score is None else standard_geohash(position_of(score)) for score in scores]
 
 
@@ -89,11 +89,11 @@ def geohash(call: Call, key: bytes, *members: bytes) -> Reply:
     "readonly",
     "The distance between two members, by default in metres; nil if one is missing.",
 )
-def geodist(call: Call, key: bytes, first: bytes, second: bytes, *unit: bytes) -> Reply:
+def geodist(context: Context, key: bytes, first: bytes, second: bytes, *unit: bytes) -> Reply:
     if len(unit) > 1:
         raise syntax_error()
     unit_m = parse_unit_m(unit[0]) if unit else 1.0
-    one, other = _scores(call, key, (first, second))
+    one, other = _scores(context, key, (first, second))
     if one is None or other is None:
         return None
     return distance_reply(distance_m(position_of(one), position_of(other)) / unit_m)

@@ -72,22 +72,22 @@ class Search:
     def has_details(self) -> bool:
         return not self.given.isdisjoint(_DETAILS)
 
-    def parse(self, command: str, options: dict[bytes, int], words: tuple[bytes, ...]) -> None:
+    def parse(self, command: str, options: dict[bytes, int], arguments: tuple[bytes, ...]) -> None:
         """Reads all options, and checks that they fit together."""
         position = 0
-        while position < len(words):
+        while position < len(arguments):
             pause_point()
-            name = words[position].upper()
+            name = arguments[position].upper()
             end = position + 1 + options.get(name, 0)
             self.given.add(name)
             if (
                 name not in options
-                or end > len(words)
+                or end > len(arguments)
                 or self.given >= _CENTRES
                 or self.given >= _SHAPES
             ):
                 raise syntax_error()
-            self.set_option(name, *words[position + 1 : end])
+            self.set_option(name, *arguments[position + 1 : end])
             position = end
         is_search = b"BYBOX" in options
         if self.destination is not None and self.has_details:
@@ -104,31 +104,33 @@ class Search:
         if b"ANY" in self.given and self.count is None:
             raise CommandError("the ANY argument requires COUNT argument")
 
-    def set_option(self, name: bytes, *words: bytes) -> None:
+    def set_option(self, name: bytes, *arguments: bytes) -> None:
         match name:
             case b"ASC" | b"DESC":
                 self.order = name
             case b"COUNT":
-                self.count = parse_integer(words[0])
+                self.count = parse_integer(arguments[0])
                 if self.count <= 0:
                     raise CommandError("COUNT must be > 0")
             case b"STORE" | b"STOREDIST":
-                self.destination = words[0] if words else self.destination
+                self.destination = arguments[0] if arguments else self.destination
                 self.stores_distances = name == b"STOREDIST"
             case b"FROMLONLAT":
-                self.centre = parse_position(*words)
+                self.centre = parse_position(*arguments)
             case b"FROMMEMBER" if len(self.places):
-                score = self.places.get(words[0])
+                score = self.places.get(arguments[0])
                 if score is None:
                     raise CommandError("could not decode requested zset member")
                 self.centre = position_of(score)
             case b"BYRADIUS":
-                self._set_lengths(["radius"], words)
+                self._set_lengths(["radius"], arguments)
             case b"BYBOX":
-                self._set_lengths(["width", "height"], words)
+                self._set_lengths(["width", "height"], arguments)
 
-    def _set_lengths(self, names: list[str], words: tuple[bytes, ...]) -> None:
-        self.lengths = [_number(words[n], f"need numeric {name}") for n, name in enumerate(names)]
+    def _set_lengths(self, names: list[str], arguments: tuple[bytes, ...]) -> None:
+        self.lengths = [
+            _number(arguments[n], f"need numeric {name}") for n, name in enumerate(names)
+        ]
         if min(self.lengths) < 0:
             raise CommandError(f"{' or '.join(reversed(names))} cannot be negative")
-        self.unit_m = parse_unit_m(words[-1])
+        self.unit_m = parse_unit_m(arguments[-1])

@@ -27,7 +27,7 @@ from quorate.kv.commands.sorted_sets.results import STORE_STEPS, read_entries, s
 from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score_of
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
@@ -65,19 +65,19 @@ _SEARCH = (
 
 
 def _search_in(
-    call: Call, key: bytes, words: tuple[bytes, ...], destination: bytes | None = None
+    context: Context, key: bytes, arguments: tuple[bytes, ...], destination: bytes | None = None
 ) -> Search:
     """Returns a search that has yet to parse these words."""
-    call.spend_from_level_7(_AREA_STEPS + _WORD_STEPS * len(words))
-    return Search(call.collection(key, SortedSet), destination)
+    context.spend_from_level_7(_AREA_STEPS + _WORD_STEPS * len(arguments))
+    return Search(context.collection(key, SortedSet), destination)
 
 
-def _ranks(call: Call, places: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
+def _ranks(context: Context, places: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
     """Yields ranges of ranks that together have all members in an area."""
     cells = area.cells()[::-1]
     while cells:
         cell = cells.pop()
-        call.spend(_CELL_STEPS)
+        context.spend(_CELL_STEPS)
         start, stop = map(places.rank, cell.scores)
         if start == stop or not area.may_overlap(cell):
             continue
@@ -88,44 +88,46 @@ def _ranks(call: Call, places: SortedSet, area: Area) -> Iterator[tuple[int, int
                 yield first, min(first + _BATCH, stop)
 
 
-def _matches(call: Call, places: SortedSet, area: Area) -> Iterator[_Match]:
-    steps = (_BOX_STEPS if area.is_box else _CIRCLE_STEPS) + call.counts_all_work * _FURTHER_STEPS
-    for start, stop in _ranks(call, places, area):
-        for entry in read_entries(call, places, start, stop, steps):
+def _matches(context: Context, places: SortedSet, area: Area) -> Iterator[_Match]:
+    steps = (
+        _BOX_STEPS if area.is_box else _CIRCLE_STEPS
+    ) + context.counts_all_work * _FURTHER_STEPS
+    for start, stop in _ranks(context, places, area):
+        for entry in read_entries(context, places, start, stop, steps):
             score = score_of(entry)
             distance_m = area.distance_within_m(position_of(score))
             if distance_m is not None:
                 yield distance_m, member_of(entry), score
 
 
-def _run(call: Call, search: Search) -> Reply:
+def _run(context: Context, search: Search) -> Reply:
     takes_any = b"ANY" in search.given
-    matches = _matches(call, search.places, Area(search.centre, search.lengths, search.unit_m))
+    matches = _matches(context, search.places, Area(search.centre, search.lengths, search.unit_m))
     count = min(search.count or len(search.places), len(search.places))
     if takes_any:
         matches = islice(matches, count)
     if search.order or (search.count and not takes_any):
-        found = _first_by_distance(call, matches, count, is_descending=search.order == b"DESC")
+        found = _first_by_distance(context, matches, count, is_descending=search.order == b"DESC")
     else:
         found = [*matches]
     if search.destination is None:
-        return _answer(call, search, found)
-    call.spend((_SORT_STEPS + STORE_STEPS) * len(found))
+        return _answer(context, search, found)
+    context.spend((_SORT_STEPS + STORE_STEPS) * len(found))
     scores = {
         member: distance_m / search.unit_m if search.stores_distances else score
         for distance_m, member, score in _taken(found)
     }
-    return store(call, search.destination, entries_of(scores))
+    return store(context, search.destination, entries_of(scores))
 
 
 def _first_by_distance(
-    call: Call, matches: Iterator[_Match], count: int, *, is_descending: bool
+    context: Context, matches: Iterator[_Match], count: int, *, is_descending: bool
 ) -> list[_Match]:
     """Returns the nearest or farthest matches; it never holds many more than these."""
     key = _negated_distance if is_descending else itemgetter(0)
     found: list[_Match] = []
     while more := [*islice(matches, max(count, PART_ITEMS))]:
-        call.spend_from_level_7(_FURTHER_STEPS * len(more))
+        context.spend_from_level_7(_FURTHER_STEPS * len(more))
         found = sorted_in_parts(found + more, key=key)
         del found[count:]
     return found
@@ -144,16 +146,16 @@ def _taken(found: list[_Match]) -> Iterator[_Match]:
         yield found.pop()
 
 
-def _answer(call: Call, search: Search, found: list[_Match]) -> Reply:
+def _answer(context: Context, search: Search, found: list[_Match]) -> Reply:
     size = sum(len(member) for part in in_parts(found) for _, member, _ in part)
-    call.check_reply(size + search.has_details * _DETAIL_BYTES * len(found))
+    context.check_reply(size + search.has_details * _DETAIL_BYTES * len(found))
     if not search.has_details:
         return [member for _, member, _ in _taken(found)]
     has_positions = b"WITHCOORD" in search.given
-    if has_positions and call.counts_all_work:
-        call.check_reply(size + _ROW_BYTES * len(found))
-    call.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
-    call.spend_from_level_7(len(found) * FURTHER_POSITION_STEPS * has_positions)
+    if has_positions and context.counts_all_work:
+        context.check_reply(size + _ROW_BYTES * len(found))
+    context.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
+    context.spend_from_level_7(len(found) * FURTHER_POSITION_STEPS * has_positions)
     rows: list[Reply] = []
     for distance_m, member, score in _taken(found):
         row: list[Reply] = [member]
@@ -172,10 +174,10 @@ def _answer(call: Call, search: Search, found: list[_Match]) -> Reply:
     "readonly",
     "The members within a circle or box. COUNT takes the nearest, or with ANY the first found.",
 )
-def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
-    search = _search_in(call, key, words)
-    search.parse("GEOSEARCH", SEARCH_OPTIONS, words)
-    return _run(call, search)
+def geosearch(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    search = _search_in(context, key, arguments)
+    search.parse("GEOSEARCH", SEARCH_OPTIONS, arguments)
+    return _run(context, search)
 
 
 @_command(
@@ -184,18 +186,18 @@ def geosearch(call: Call, key: bytes, *words: bytes) -> Reply:
     "Stores the members that GEOSEARCH finds, with positions or distances. Answers their number.",
     keys="w r",
 )
-def geosearchstore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
-    search = _search_in(call, source, words, destination)
-    search.parse("GEOSEARCHSTORE", SEARCH_STORE_OPTIONS, words)
-    return _run(call, search)
+def geosearchstore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
+    search = _search_in(context, source, arguments, destination)
+    search.parse("GEOSEARCHSTORE", SEARCH_STORE_OPTIONS, arguments)
+    return _run(context, search)
 
 
 # ---------------------------------------------------------------------- the older forms
 
 
-def _radius_keys(first_option: int, words: list[bytes]) -> UsedKeys:
-    used = [(words[1], READ)]
-    options = iter(words[first_option:])
+def _radius_keys(first_option: int, arguments: list[bytes]) -> UsedKeys:
+    used = [(arguments[1], READ)]
+    options = iter(arguments[first_option:])
     for word in options:
         pause_point()
         if word.upper() in {b"STORE", b"STOREDIST"}:
@@ -203,21 +205,25 @@ def _radius_keys(first_option: int, words: list[bytes]) -> UsedKeys:
     return used
 
 
-def _around_position(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
-    search = _search_in(call, key, words)
-    search.set_option(b"FROMLONLAT", *words[:2])
-    search.set_option(b"BYRADIUS", *words[2:4])
-    search.parse("GEORADIUS", options, words[4:])
-    return _run(call, search)
+def _around_position(
+    context: Context, options: dict[bytes, int], key: bytes, *arguments: bytes
+) -> Reply:
+    search = _search_in(context, key, arguments)
+    search.set_option(b"FROMLONLAT", *arguments[:2])
+    search.set_option(b"BYRADIUS", *arguments[2:4])
+    search.parse("GEORADIUS", options, arguments[4:])
+    return _run(context, search)
 
 
-def _around_member(call: Call, options: dict[bytes, int], key: bytes, *words: bytes) -> Reply:
-    search = _search_in(call, key, words)
+def _around_member(
+    context: Context, options: dict[bytes, int], key: bytes, *arguments: bytes
+) -> Reply:
+    search = _search_in(context, key, arguments)
     if len(search.places):  # else Redis does not check the radius
-        search.set_option(b"FROMMEMBER", words[0])
-        search.set_option(b"BYRADIUS", *words[1:3])
-    search.parse("GEORADIUS", options, words[3:])
-    return _run(call, search)
+        search.set_option(b"FROMMEMBER", arguments[0])
+        search.set_option(b"BYRADIUS", *arguments[1:3])
+    search.parse("GEORADIUS", options, arguments[3:])
+    return _run(context, search)
 
 
 @_command(
@@ -226,13 +232,13 @@ def _around_member(call: Call, options: dict[bytes, int], key: bytes, *words: by
     "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a position.",
     keys=partial(_radius_keys, 6),
 )
-def georadius(call: Call, *words: bytes) -> Reply:
-    return _around_position(call, RADIUS_STORE_OPTIONS, *words)
+def georadius(context: Context, *arguments: bytes) -> Reply:
+    return _around_position(context, RADIUS_STORE_OPTIONS, *arguments)
 
 
 @_command(f"GEORADIUS_RO key longitude latitude {_RADIUS}", "readonly", "GEORADIUS as a read.")
-def georadius_ro(call: Call, *words: bytes) -> Reply:
-    return _around_position(call, RADIUS_OPTIONS, *words)
+def georadius_ro(context: Context, *arguments: bytes) -> Reply:
+    return _around_position(context, RADIUS_OPTIONS, *arguments)
 
 
 @_command(
@@ -241,10 +247,10 @@ def georadius_ro(call: Call, *words: bytes) -> Reply:
     "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a member.",
     keys=partial(_radius_keys, 5),
 )
-def georadiusbymember(call: Call, *words: bytes) -> Reply:
-    return _around_member(call, RADIUS_STORE_OPTIONS, *words)
+def georadiusbymember(context: Context, *arguments: bytes) -> Reply:
+    return _around_member(context, RADIUS_STORE_OPTIONS, *arguments)
 
 
 @_command(f"GEORADIUSBYMEMBER_RO key member {_RADIUS}", "readonly", "GEORADIUSBYMEMBER as a read.")
-def georadiusbymember_ro(call: Call, *words: bytes) -> Reply:
-    return _around_member(call, RADIUS_OPTIONS, *words)
+def georadiusbymember_ro(context: Context, *arguments: bytes) -> Reply:
+    return _around_member(context, RADIUS_OPTIONS, *arguments)

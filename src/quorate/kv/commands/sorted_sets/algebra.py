@@ -25,7 +25,7 @@ from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.sorted_value import SortedSet, entries_in
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
@@ -53,42 +53,42 @@ class _Operation:
     """The inputs and options of one command.
 
     Args:
-        call: of the command.
+        context: of the command.
         name: of the command.
-        words: the number of keys, the keys, then options.
+        arguments: the number of keys, the keys, then options.
         allowed: the names of its options.
         destination: the key for the result; None if the result is the reply.
     """
 
     def __init__(
         self,
-        call: Call,
+        context: Context,
         name: str,
-        words: tuple[bytes, ...],
+        arguments: tuple[bytes, ...],
         *allowed: bytes,
         destination: bytes | None = None,
     ) -> None:
-        count = parse_integer(words[0])
+        count = parse_integer(arguments[0])
         if count < 1:
             raise CommandError(f"at least 1 input key is needed for '{name}' command")
-        if count >= len(words):
+        if count >= len(arguments):
             raise syntax_error()
-        call.spend(len(words) * KEY_STEPS)
-        self._call = call
+        context.spend(len(arguments) * KEY_STEPS)
+        self._context = context
         self._destination = destination
         self._result: _Scores = Keyed()
-        self._inputs = Inputs(call, words[1 : count + 1], destination, may_be_sorted=True)
+        self._inputs = Inputs(context, arguments[1 : count + 1], destination, may_be_sorted=True)
         self._weights = [1.0] * count
         self._aggregate, self._limit, self._has_scores = _SUM, 0, False
         position = count + 1
-        while position < len(words):
+        while position < len(arguments):
             if position > PART_ITEMS:
                 pause_point()
-            option = words[position].upper()
+            option = arguments[position].upper()
             length = count if option == b"WEIGHTS" else int(option != b"WITHSCORES")
-            if option not in allowed or position + length >= len(words):
+            if option not in allowed or position + length >= len(arguments):
                 raise syntax_error()
-            self._set_option(option, words[position + 1 : position + 1 + length])
+            self._set_option(option, arguments[position + 1 : position + 1 + length])
             position += 1 + length
 
     def _set_option(self, option: bytes, values: tuple[bytes, ...]) -> None:
@@ -104,12 +104,12 @@ class _Operation:
             raise syntax_error()
 
     def _pay_for_reading(self, value: Keyed[Any]) -> None:
-        self._call.spend(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
-        self._call.spend_from_level_7(len(value) * _GATHER_STEPS)
+        self._context.spend(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
+        self._context.spend_from_level_7(len(value) * _GATHER_STEPS)
 
     def _pay_for_looking_up(self, result: _Scores) -> None:
-        self._call.spend(len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP)
-        self._call.spend_from_level_7(len(result) * _GATHER_STEPS)
+        self._context.spend(len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP)
+        self._context.spend_from_level_7(len(result) * _GATHER_STEPS)
 
     def _combine(self, total: float, score: float) -> float:
         # The weight is applied in another loop: a compiler may fuse `a * b + c`, with one rounding.
@@ -193,12 +193,12 @@ class _Operation:
         numbers = inputs.smallest_first()
         first, others = inputs.at(numbers[0]), numbers[1:]
         if first.is_hashed:  # its first bucket is put in order
-            self._call.spend_from_level_7(
+            self._context.spend_from_level_7(
                 order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS)
             )
         for member in _in_order(first):
             steps = _LOOKUP_STEPS + len(member) // BYTES_PER_STEP
-            self._call.spend(_SORT_STEPS + len(numbers) * steps)
+            self._context.spend(_SORT_STEPS + len(numbers) * steps)
             count += all(inputs.at(number).get(member) is not None for number in others)
             if count == self._limit:
                 break
@@ -206,22 +206,22 @@ class _Operation:
 
     def _reply(self, result: _Scores) -> Reply:
         steps = SCORED_STEPS if self._has_scores else MEMBER_STEPS
-        self._call.spend(len(result) * (_SORT_STEPS + steps))
-        self._call.check_reply(result.content_bytes)
+        self._context.spend(len(result) * (_SORT_STEPS + steps))
+        self._context.check_reply(result.content_bytes)
         members = members_of(self._entries(result))
         # A score of the result may be -0, unlike that of an entry.
         return pairs_of(members, result.get) if self._has_scores else members
 
     def _store(self, destination: bytes, result: _Scores) -> int:
-        self._call.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
+        self._context.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
         size = SortedSet().size_for(len(result), result.content_bytes)
-        check_replacement(self._call, destination, size)  # before the entries take their memory
+        check_replacement(self._context, destination, size)  # before the entries take their memory
         entries = self._entries(result)
         result.release()
-        return store(self._call, destination, entries)
+        return store(self._context, destination, entries)
 
     def _entries(self, result: _Scores) -> list[bytes]:
-        self._call.spend_from_level_7(result.content_bytes // _SORTED_PER_STEP)
+        self._context.spend_from_level_7(result.content_bytes // _SORTED_PER_STEP)
         return entries_in(result)
 
 
@@ -251,8 +251,8 @@ def _number(score: float) -> float:
     "How many members are in all of the sorted sets.",
     keys=keys_to_read,
 )
-def zintercard(call: Call, *words: bytes) -> Reply:
-    return _Operation(call, "zintercard", words, b"LIMIT").count_common()
+def zintercard(context: Context, *arguments: bytes) -> Reply:
+    return _Operation(context, "zintercard", arguments, b"LIMIT").count_common()
 
 
 @command(
@@ -261,8 +261,8 @@ def zintercard(call: Call, *words: bytes) -> Reply:
     "The members that are in all of the sorted sets.",
     keys=keys_to_read,
 )
-def zinter(call: Call, *words: bytes) -> Reply:
-    operation = _Operation(call, "zinter", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+def zinter(context: Context, *arguments: bytes) -> Reply:
+    operation = _Operation(context, "zinter", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
     return operation.answer(operation.intersect)
 
 
@@ -272,9 +272,9 @@ def zinter(call: Call, *words: bytes) -> Reply:
     "Stores the result of `ZINTER` in a key. Answers how many members it has.",
     keys=keys_to_store,
 )
-def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
+def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
     operation = _Operation(
-        call, "zinterstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+        context, "zinterstore", arguments, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
     return operation.answer(operation.intersect)
 
@@ -285,8 +285,8 @@ def zinterstore(call: Call, destination: bytes, *words: bytes) -> Reply:
     "The members that are in any of the sorted sets.",
     keys=keys_to_read,
 )
-def zunion(call: Call, *words: bytes) -> Reply:
-    operation = _Operation(call, "zunion", words, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+def zunion(context: Context, *arguments: bytes) -> Reply:
+    operation = _Operation(context, "zunion", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
     return operation.answer(operation.unite)
 
 
@@ -296,9 +296,9 @@ def zunion(call: Call, *words: bytes) -> Reply:
     "Stores the result of `ZUNION` in a key. Answers how many members it has.",
     keys=keys_to_store,
 )
-def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
+def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
     operation = _Operation(
-        call, "zunionstore", words, b"WEIGHTS", b"AGGREGATE", destination=destination
+        context, "zunionstore", arguments, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
     return operation.answer(operation.unite)
 
@@ -309,8 +309,8 @@ def zunionstore(call: Call, destination: bytes, *words: bytes) -> Reply:
     "The members of the first sorted set that are in none of the others.",
     keys=keys_to_read,
 )
-def zdiff(call: Call, *words: bytes) -> Reply:
-    operation = _Operation(call, "zdiff", words, b"WITHSCORES")
+def zdiff(context: Context, *arguments: bytes) -> Reply:
+    operation = _Operation(context, "zdiff", arguments, b"WITHSCORES")
     return operation.answer(operation.subtract)
 
 
@@ -320,6 +320,6 @@ def zdiff(call: Call, *words: bytes) -> Reply:
     "Stores the result of `ZDIFF` in a key. Answers how many members it has.",
     keys=keys_to_store,
 )
-def zdiffstore(call: Call, destination: bytes, *words: bytes) -> Reply:
-    operation = _Operation(call, "zdiffstore", words, destination=destination)
+def zdiffstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
+    operation = _Operation(context, "zdiffstore", arguments, destination=destination)
     return operation.answer(operation.subtract)

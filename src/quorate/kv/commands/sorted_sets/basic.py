@@ -23,7 +23,7 @@ from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
 from quorate.protocol.doubles import format_double, parse_double
@@ -53,15 +53,15 @@ _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b
     "write denyoom fast",
     "Adds members to a sorted set, or changes their scores. Answers how many of them are new.",
 )
-def zadd(call: Call, key: bytes, *words: bytes) -> Reply:
-    options, scores, members = _parse_additions(call, words)
-    value = call.collection(key, SortedSet)
+def zadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    options, scores, members = _parse_additions(context, arguments)
+    value = context.collection(key, SortedSet)
     length = total_length(members)
-    pay_for_changes(call, value, len(members), length)
+    pay_for_changes(context, value, len(members), length)
     if not options & _XX:
-        check_additions(call, value, members, length)
+        check_additions(context, value, members, length)
     if options & _INCR:
-        return _increment(call, key, value, members[0], scores[0], options)
+        return _increment(context, key, value, members[0], scores[0], options)
     before, changed, position = len(value), 0, 0
     for part in string_parts(members):
         for member in part:
@@ -69,41 +69,43 @@ def zadd(call: Call, key: bytes, *words: bytes) -> Reply:
             position += 1
             if old != score and _is_allowed(options, old, score):
                 if not changed:
-                    call.database.prepare_change(key, value)
+                    context.database.prepare_change(key, value)
                 value.set(member, score)
                 changed += 1
     release(scores)
     release(members)
     if changed:
-        call.database.update(key, value)
+        context.database.update(key, value)
     return changed if options & _CH else len(value) - before
 
 
-def _parse_additions(call: Call, words: tuple[bytes, ...]) -> tuple[int, list[float], list[bytes]]:
+def _parse_additions(
+    context: Context, arguments: tuple[bytes, ...]
+) -> tuple[int, list[float], list[bytes]]:
     """Returns options, scores and members."""
-    call.spend(len(words) // 2 * _CHANGE_STEPS)
+    context.spend(len(arguments) // 2 * _CHANGE_STEPS)
     options = first = 0
-    while first < len(words) and (option := _OPTIONS.get(words[first].upper(), 0)):
+    while first < len(arguments) and (option := _OPTIONS.get(arguments[first].upper(), 0)):
         options |= option
         first += 1
         if first > PART_ITEMS:
             pause_point()
-    if first == len(words) or (len(words) - first) % 2:
+    if first == len(arguments) or (len(arguments) - first) % 2:
         raise syntax_error()
     if options:
-        _check_options(options, pairs=(len(words) - first) // 2)
+        _check_options(options, pairs=(len(arguments) - first) // 2)
     scores: list[float] = []
     members: list[bytes] = []
-    for part in string_parts(words[first:]):
+    for part in string_parts(arguments[first:]):
         for position in range(0, len(part), 2):
             text, member = part[position], part[position + 1]
             if len(text) > _USUAL_SCORE_BYTES:
-                call.spend_from_level_7(len(text) // _PARSED_PER_STEP)
+                context.spend_from_level_7(len(text) // _PARSED_PER_STEP)
             score = parse_double(text)
             if score is None:
                 raise CommandError("value is not a valid float")
-            if len(member) > call.keyspace.max_value_bytes:
-                raise call.keyspace.too_long()
+            if len(member) > context.keyspace.max_value_bytes:
+                raise context.keyspace.too_long()
             scores.append(score)
             members.append(member)
     return options, scores, members
@@ -127,7 +129,7 @@ def _is_allowed(options: int, old: float | None, score: float) -> bool:
 
 
 def _increment(
-    call: Call, key: bytes, value: SortedSet, member: bytes, increment: float, options: int
+    context: Context, key: bytes, value: SortedSet, member: bytes, increment: float, options: int
 ) -> float | None:
     old = value.get(member)
     score = increment if old is None else old + increment
@@ -136,9 +138,9 @@ def _increment(
     if math.isnan(score):
         raise CommandError("resulting score is not a number (NaN)")
     if score != old:
-        call.database.prepare_change(key, value)
+        context.database.prepare_change(key, value)
         value.set(member, score)
-        call.database.update(key, value)
+        context.database.update(key, value)
     return score
 
 
@@ -148,8 +150,8 @@ def _increment(
     "Adds to the score of a member, which begins at 0. Answers the new score.",
     keys="rw",
 )
-def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
-    return zadd(call, key, b"INCR", increment, member)
+def zincrby(context: Context, key: bytes, increment: bytes, member: bytes) -> Reply:
+    return zadd(context, key, b"INCR", increment, member)
 
 
 @command(
@@ -157,29 +159,29 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
     "write fast",
     "Removes members of a sorted set, and the key with the last one. Answers how many existed.",
 )
-def zrem(call: Call, key: bytes, *members: bytes) -> Reply:
-    value = call.collection(key, SortedSet)
-    call.spend(len(members) * _CHANGE_STEPS)
-    pay_for_changes(call, value, len(members), total_length(members))
+def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
+    value = context.collection(key, SortedSet)
+    context.spend(len(members) * _CHANGE_STEPS)
+    pay_for_changes(context, value, len(members), total_length(members))
     if not has_any(value, members):
         return 0
     before = len(value)
-    call.database.prepare_change(key, value)
+    context.database.prepare_change(key, value)
     for part in string_parts(members):
         for member in part:
             value.pop(member)
-    call.database.update(key, value)
+    context.database.update(key, value)
     return before - len(value)
 
 
 @command("ZCARD key", "readonly fast", "How many members a sorted set has.", keys="-")
-def zcard(call: Call, key: bytes) -> Reply:
-    return len(call.collection(key, SortedSet))
+def zcard(context: Context, key: bytes) -> Reply:
+    return len(context.collection(key, SortedSet))
 
 
 @command("ZSCORE key member", "readonly fast", "The score of a member, or nil.")
-def zscore(call: Call, key: bytes, member: bytes) -> Reply:
-    return call.collection(key, SortedSet).get(member)
+def zscore(context: Context, key: bytes, member: bytes) -> Reply:
+    return context.collection(key, SortedSet).get(member)
 
 
 @command(
@@ -187,9 +189,9 @@ def zscore(call: Call, key: bytes, member: bytes) -> Reply:
     "readonly fast",
     "The scores of several members, and nil for missing ones.",
 )
-def zmscore(call: Call, key: bytes, *members: bytes) -> Reply:
-    value = call.collection(key, SortedSet)
-    call.spend(len(members) * SCORED_STEPS)
+def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
+    value = context.collection(key, SortedSet)
+    context.spend(len(members) * SCORED_STEPS)
     scores: list[float | None] = []
     for part in string_parts(members):
         scores += [value.get(member) for member in part]
@@ -201,8 +203,8 @@ def zmscore(call: Call, key: bytes, *members: bytes) -> Reply:
     "readonly fast",
     "The rank of a member, from 0 for the lowest score; or nil.",
 )
-def zrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
-    return _rank(call, key, member, options, is_reversed=False)
+def zrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply:
+    return _rank(context, key, member, options, is_reversed=False)
 
 
 @command(
@@ -210,23 +212,23 @@ def zrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
     "readonly fast",
     "The rank of a member, from 0 for the highest score; or nil.",
 )
-def zrevrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
-    return _rank(call, key, member, options, is_reversed=True)
+def zrevrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply:
+    return _rank(context, key, member, options, is_reversed=True)
 
 
 def _rank(
-    call: Call, key: bytes, member: bytes, options: tuple[bytes, ...], *, is_reversed: bool
+    context: Context, key: bytes, member: bytes, options: tuple[bytes, ...], *, is_reversed: bool
 ) -> Reply:
     if len(options) > 1:
         name = "zrevrank" if is_reversed else "zrank"
         raise CommandError(f"wrong number of arguments for '{name}' command")
     if options and options[0].upper() != b"WITHSCORE":
         raise syntax_error()
-    value = call.collection(key, SortedSet)
+    value = context.collection(key, SortedSet)
     score = value.get(member)
     if score is None:
         return NULL_ARRAY if options else None
-    call.spend_from_level_7(SEARCH_STEPS + len(member) // BYTES_PER_STEP)
+    context.spend_from_level_7(SEARCH_STEPS + len(member) // BYTES_PER_STEP)
     rank = value.rank(score, member)
     if is_reversed:
         rank = len(value) - 1 - rank
@@ -238,17 +240,17 @@ def _rank(
     "readonly",
     "Random members of a sorted set. With a negative count they may repeat.",
 )
-def zrandmember(call: Call, key: bytes, *words: bytes) -> Reply:
-    if not words:
-        return random_member(call, call.collection(key, SortedSet))
-    count, has_scores = parse_random_count(words, b"WITHSCORES")
-    value = call.collection(key, SortedSet)
-    members = random_members(call, value, count)
+def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    if not arguments:
+        return random_member(context, context.collection(key, SortedSet))
+    count, has_scores = parse_random_count(arguments, b"WITHSCORES")
+    value = context.collection(key, SortedSet)
+    members = random_members(context, value, count)
     length = total_length(members)
-    call.check_reply(length)
+    context.check_reply(length)
     if not has_scores:
         return members
-    call.spend(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
+    context.spend(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
     return pairs_of(members, value.get)
 
 
@@ -258,5 +260,5 @@ def zrandmember(call: Call, key: bytes, *words: bytes) -> Reply:
     "Some members of a sorted set with their scores, and the cursor for the next call.",
     is_slow=True,
 )
-def zscan(call: Call, key: bytes, *words: bytes) -> Reply:
-    return scan_members(call, key, SortedSet, words, format_double)
+def zscan(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return scan_members(context, key, SortedSet, arguments, format_double)

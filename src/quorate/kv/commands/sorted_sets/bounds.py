@@ -5,7 +5,7 @@ from typing import Final
 from quorate.kv.commands.sorted_sets.results import BYTES_PER_STEP, SEARCH_STEPS
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import index_range
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
@@ -16,9 +16,9 @@ _PROBE_STEPS: Final = 3
 class Bounds:
     """The two ends of a range. Making them raises a `CommandError` if an argument is wrong."""
 
-    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
+    def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         """Returns the first rank in the range and the first behind it; equal if it is empty."""
-        call.spend_from_level_7(SEARCH_STEPS)
+        context.spend_from_level_7(SEARCH_STEPS)
         return self._ranks(value)
 
     def _ranks(self, value: SortedSet) -> tuple[int, int]:
@@ -69,11 +69,11 @@ class MemberBounds(Bounds):
                 raise CommandError("min or max not valid string range item")
         self._low, self._high = low, high
 
-    def find(self, call: Call, value: SortedSet) -> tuple[int, int]:
+    def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         # Each step of a search may copy and compare as many bytes as its bound has.
         each = _PROBE_STEPS + (len(self._low) + len(self._high)) // BYTES_PER_STEP
-        call.spend_from_level_7(each * len(value).bit_length())
-        return super().find(call, value)
+        context.spend_from_level_7(each * len(value).bit_length())
+        return super().find(context, value)
 
     def _ranks(self, value: SortedSet) -> tuple[int, int]:
         start = _rank_at(value, self._low, is_behind=self._low.startswith(b"("))

@@ -14,7 +14,7 @@ from quorate.kv.commands.sorted_sets.results import (
 )
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
@@ -29,7 +29,7 @@ class _Range:
     """The arguments of `ZRANGE` behind the key.
 
     Args:
-        words: two bounds, then options.
+        arguments: two bounds, then options.
         by: given by the older commands, which have neither an option for it nor `REV`.
         is_reversed: whether such a command begins with the highest score.
         is_stored: whether `WITHSCORES` is refused.
@@ -37,7 +37,7 @@ class _Range:
 
     def __init__(
         self,
-        words: tuple[bytes, ...],
+        arguments: tuple[bytes, ...],
         by: bytes = b"",
         *,
         is_reversed: bool = False,
@@ -46,15 +46,15 @@ class _Range:
         self._by, self._is_reversed, self._has_scores = by or _BY_RANK, is_reversed, False
         self._offset, self._count = 0, -1
         position = 2
-        while position < len(words):
+        while position < len(arguments):
             if position > PART_ITEMS:
                 pause_point()
-            option = words[position].upper()
+            option = arguments[position].upper()
             if option == b"WITHSCORES" and not is_stored:
                 self._has_scores = True
-            elif option == b"LIMIT" and position + 2 < len(words):
-                self._offset = parse_integer(words[position + 1])
-                self._count = parse_integer(words[position + 2])
+            elif option == b"LIMIT" and position + 2 < len(arguments):
+                self._offset = parse_integer(arguments[position + 1])
+                self._count = parse_integer(arguments[position + 2])
                 position += 2
             elif option == b"REV" and not by and not self._is_reversed:
                 self._is_reversed = True
@@ -63,7 +63,7 @@ class _Range:
             else:
                 raise syntax_error()
             position += 1
-        self._bounds = self._parse_bounds(words[0], words[1])
+        self._bounds = self._parse_bounds(arguments[0], arguments[1])
 
     def _parse_bounds(self, first: bytes, last: bytes) -> Bounds:
         if self._by == _BY_RANK:
@@ -80,10 +80,10 @@ class _Range:
             raise CommandError("syntax error, WITHSCORES not supported in combination with BYLEX")
         return MemberBounds(low, high)
 
-    def entries(self, call: Call, key: bytes, steps: int) -> list[bytes]:
+    def entries(self, context: Context, key: bytes, steps: int) -> list[bytes]:
         """Returns the entries in ascending order, and spends `steps` for each."""
-        value = call.collection(key, SortedSet)
-        start, stop = self._bounds.find(call, value)
+        value = context.collection(key, SortedSet)
+        start, stop = self._bounds.find(context, value)
         offset = 0 if self._by == _BY_RANK else self._offset
         count = stop - start - offset
         if self._count >= 0:
@@ -91,13 +91,13 @@ class _Range:
         if offset < 0 or count <= 0:
             return []
         start = stop - offset - count if self._is_reversed else start + offset
-        return read_entries(call, value, start, start + count, steps)
+        return read_entries(context, value, start, start + count, steps)
 
-    def reply(self, call: Call, key: bytes) -> Reply:
-        entries = self.entries(call, key, SCORED_STEPS if self._has_scores else MEMBER_STEPS)
+    def reply(self, context: Context, key: bytes) -> Reply:
+        entries = self.entries(context, key, SCORED_STEPS if self._has_scores else MEMBER_STEPS)
         if self._is_reversed:
             entries.reverse()
-        return reply_of(call, entries, has_scores=self._has_scores)
+        return reply_of(context, entries, has_scores=self._has_scores)
 
 
 @command(
@@ -106,9 +106,9 @@ class _Range:
     "Stores a range of a sorted set in a key. Answers how many members it has.",
     keys="w r",
 )
-def zrangestore(call: Call, destination: bytes, source: bytes, *words: bytes) -> Reply:
-    entries = _Range(words, is_stored=True).entries(call, source, STORE_STEPS)
-    return store(call, destination, entries)
+def zrangestore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
+    entries = _Range(arguments, is_stored=True).entries(context, source, STORE_STEPS)
+    return store(context, destination, entries)
 
 
 @command(
@@ -116,13 +116,13 @@ def zrangestore(call: Call, destination: bytes, source: bytes, *words: bytes) ->
     "readonly",
     "The members of a sorted set between two ranks, scores or members.",
 )
-def zrange(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words).reply(call, key)
+def zrange(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments).reply(context, key)
 
 
 @command("ZREVRANGE key start stop [WITHSCORES]", "readonly", "`ZRANGE` with `REV`.")
-def zrevrange(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words, _BY_RANK, is_reversed=True).reply(call, key)
+def zrevrange(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments, _BY_RANK, is_reversed=True).reply(context, key)
 
 
 @command(
@@ -130,8 +130,8 @@ def zrevrange(call: Call, key: bytes, *words: bytes) -> Reply:
     "readonly",
     "`ZRANGE` with `BYSCORE`.",
 )
-def zrangebyscore(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words, _BY_SCORE).reply(call, key)
+def zrangebyscore(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments, _BY_SCORE).reply(context, key)
 
 
 @command(
@@ -139,13 +139,13 @@ def zrangebyscore(call: Call, key: bytes, *words: bytes) -> Reply:
     "readonly",
     "`ZRANGE` with `BYSCORE` and `REV`.",
 )
-def zrevrangebyscore(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words, _BY_SCORE, is_reversed=True).reply(call, key)
+def zrevrangebyscore(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments, _BY_SCORE, is_reversed=True).reply(context, key)
 
 
 @command("ZRANGEBYLEX key min max [LIMIT offset count]", "readonly", "`ZRANGE` with `BYLEX`.")
-def zrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words, _BY_BYTES).reply(call, key)
+def zrangebylex(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments, _BY_BYTES).reply(context, key)
 
 
 @command(
@@ -153,13 +153,13 @@ def zrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
     "readonly",
     "`ZRANGE` with `BYLEX` and `REV`.",
 )
-def zrevrangebylex(call: Call, key: bytes, *words: bytes) -> Reply:
-    return _Range(words, _BY_BYTES, is_reversed=True).reply(call, key)
+def zrevrangebylex(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _Range(arguments, _BY_BYTES, is_reversed=True).reply(context, key)
 
 
 @command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
-def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    start, stop = ScoreBounds(low, high).find(call, call.collection(key, SortedSet))
+def zcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
+    start, stop = ScoreBounds(low, high).find(context, context.collection(key, SortedSet))
     return stop - start
 
 
@@ -168,6 +168,6 @@ def zcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     "readonly fast",
     "How many members are between two strings, if all scores are equal.",
 )
-def zlexcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    start, stop = MemberBounds(low, high).find(call, call.collection(key, SortedSet))
+def zlexcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
+    start, stop = MemberBounds(low, high).find(context, context.collection(key, SortedSet))
     return stop - start

@@ -9,7 +9,7 @@ from quorate.kv.commands.sorted_sets.results import SCORED_STEPS, read_entries, 
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.sorted_value import SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 
@@ -17,24 +17,24 @@ _REMOVE_STEPS: Final = 9
 _KEY_STEPS: Final = 5
 
 
-def _remove(call: Call, key: bytes, value: SortedSet, start: int, stop: int) -> None:
+def _remove(context: Context, key: bytes, value: SortedSet, start: int, stop: int) -> None:
     if start == stop:
         return
     if stop - start == len(value):
-        call.database.delete(key)
+        context.database.delete(key)
         return
-    entries = read_entries(call, value, start, stop, _REMOVE_STEPS)
-    pay_for_changes(call, value, len(entries), total_length(entries))
-    call.database.prepare_change(key, value)
+    entries = read_entries(context, value, start, stop, _REMOVE_STEPS)
+    pay_for_changes(context, value, len(entries), total_length(entries))
+    context.database.prepare_change(key, value)
     value.remove_entries(start, entries)
-    call.database.update(key, value)
+    context.database.update(key, value)
     release(entries)
 
 
-def _remove_range(call: Call, key: bytes, bounds: Bounds) -> int:
-    value = call.collection(key, SortedSet)
-    start, stop = bounds.find(call, value)
-    _remove(call, key, value, start, stop)
+def _remove_range(context: Context, key: bytes, bounds: Bounds) -> int:
+    value = context.collection(key, SortedSet)
+    start, stop = bounds.find(context, value)
+    _remove(context, key, value, start, stop)
     return stop - start
 
 
@@ -43,8 +43,8 @@ def _remove_range(call: Call, key: bytes, bounds: Bounds) -> int:
     "write",
     "Removes the members between two ranks. Answers how many.",
 )
-def zremrangebyrank(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
-    return _remove_range(call, key, RankBounds(first, last))
+def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
+    return _remove_range(context, key, RankBounds(first, last))
 
 
 @command(
@@ -52,8 +52,8 @@ def zremrangebyrank(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
     "write",
     "Removes the members between two scores. Answers how many.",
 )
-def zremrangebyscore(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    return _remove_range(call, key, ScoreBounds(low, high))
+def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
+    return _remove_range(context, key, ScoreBounds(low, high))
 
 
 @command(
@@ -61,30 +61,32 @@ def zremrangebyscore(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     "write",
     "Removes the members between two strings, if all scores are equal. Answers how many.",
 )
-def zremrangebylex(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
-    return _remove_range(call, key, MemberBounds(low, high))
+def zremrangebylex(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
+    return _remove_range(context, key, MemberBounds(low, high))
 
 
-def _pop(call: Call, key: bytes, count: int, *, is_lowest: bool) -> list[bytes]:
+def _pop(context: Context, key: bytes, count: int, *, is_lowest: bool) -> list[bytes]:
     """Removes up to `count` members at one end. Returns their entries, the outermost first."""
-    value = call.collection(key, SortedSet)
+    value = context.collection(key, SortedSet)
     count = min(count, len(value))
     if not count:
         return []
     start = 0 if is_lowest else len(value) - count
-    entries = read_entries(call, value, start, start + count, SCORED_STEPS)
-    call.check_reply(total_length(entries))
-    _remove(call, key, value, start, start + count)
+    entries = read_entries(context, value, start, start + count, SCORED_STEPS)
+    context.check_reply(total_length(entries))
+    _remove(context, key, value, start, start + count)
     if not is_lowest:
         entries.reverse()
     return entries
 
 
-def _pop_reply(call: Call, key: bytes, counts: tuple[bytes, ...], *, is_lowest: bool) -> Reply:
+def _pop_reply(
+    context: Context, key: bytes, counts: tuple[bytes, ...], *, is_lowest: bool
+) -> Reply:
     if len(counts) > 1:
         raise syntax_error()
     count = parse_count(counts[0]) if counts else 1
-    items = with_scores(_pop(call, key, count, is_lowest=is_lowest))
+    items = with_scores(_pop(context, key, count, is_lowest=is_lowest))
     return Shaped(Shape.PAIRS, items) if counts else items
 
 
@@ -94,8 +96,8 @@ def _pop_reply(call: Call, key: bytes, counts: tuple[bytes, ...], *, is_lowest: 
     "Removes the members with the lowest scores, and answers them with their scores.",
     keys="rw",
 )
-def zpopmin(call: Call, key: bytes, *counts: bytes) -> Reply:
-    return _pop_reply(call, key, counts, is_lowest=True)
+def zpopmin(context: Context, key: bytes, *counts: bytes) -> Reply:
+    return _pop_reply(context, key, counts, is_lowest=True)
 
 
 @command(
@@ -104,8 +106,8 @@ def zpopmin(call: Call, key: bytes, *counts: bytes) -> Reply:
     "Removes the members with the highest scores, and answers them with their scores.",
     keys="rw",
 )
-def zpopmax(call: Call, key: bytes, *counts: bytes) -> Reply:
-    return _pop_reply(call, key, counts, is_lowest=False)
+def zpopmax(context: Context, key: bytes, *counts: bytes) -> Reply:
+    return _pop_reply(context, key, counts, is_lowest=False)
 
 
 @command(
@@ -114,12 +116,12 @@ def zpopmax(call: Call, key: bytes, *counts: bytes) -> Reply:
     "Pops from the first sorted set that exists. Answers its key, and members with their scores.",
     keys=keys_to_pop,
 )
-def zmpop(call: Call, *words: bytes) -> Reply:
-    keys, is_lowest, count = parse_multi_pop(words, b"MIN", b"MAX")
-    call.spend(len(keys) * _KEY_STEPS)
+def zmpop(context: Context, *arguments: bytes) -> Reply:
+    keys, is_lowest, count = parse_multi_pop(arguments, b"MIN", b"MAX")
+    context.spend(len(keys) * _KEY_STEPS)
     for part in string_parts(keys):
         for key in part:
-            if entries := _pop(call, key, count, is_lowest=is_lowest):
+            if entries := _pop(context, key, count, is_lowest=is_lowest):
                 return [key, _nested_pairs(entries)]
     return NULL_ARRAY
 

@@ -7,7 +7,7 @@ from quorate.kv.commands.members import check_replacement
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 BYTES_PER_STEP: Final = 128
@@ -20,11 +20,13 @@ SEARCH_STEPS: Final = 15
 """To find ranks in the order."""
 
 
-def read_entries(call: Call, value: SortedSet, start: int, stop: int, steps: int) -> list[bytes]:
+def read_entries(
+    context: Context, value: SortedSet, start: int, stop: int, steps: int
+) -> list[bytes]:
     """Returns the entries from one rank to before another; spends `steps` for each, and bytes."""
-    call.spend((stop - start) * steps)
+    context.spend((stop - start) * steps)
     entries = value.entries(start, stop)
-    call.spend(total_length(entries) // BYTES_PER_STEP)
+    context.spend(total_length(entries) // BYTES_PER_STEP)
     return entries
 
 
@@ -60,26 +62,26 @@ def pairs_of(members: list[bytes], score: Callable[[bytes], float | None]) -> Re
     return Shaped(Shape.PAIRS, items)
 
 
-def reply_of(call: Call, entries: list[bytes], *, has_scores: bool) -> Reply:
+def reply_of(context: Context, entries: list[bytes], *, has_scores: bool) -> Reply:
     """Returns the members, or pairs of member and score."""
-    call.check_reply(total_length(entries))
+    context.check_reply(total_length(entries))
     if has_scores:
         return Shaped(Shape.PAIRS, with_scores(entries))
     return members_of(entries)
 
 
-def store(call: Call, destination: bytes, entries: list[bytes]) -> int:
+def store(context: Context, destination: bytes, entries: list[bytes]) -> int:
     """Replaces a key by a sorted set, and returns its length. Uses up the list.
 
     The caller spends `STORE_STEPS` for each entry.
     """
     result, count = SortedSet(), len(entries)
     length = total_length(entries) - SCORE_BYTES * count
-    check_replacement(call, destination, result.size_for(count, length))
+    check_replacement(context, destination, result.size_for(count, length))
     if entries:
         result.load(entries)
         release(entries)
-        call.database.set(destination, result)
-    elif call.database.get(destination) is not None:
-        call.database.delete(destination)
+        context.database.set(destination, result)
+    elif context.database.get(destination) is not None:
+        context.database.delete(destination)
     return count

@@ -9,7 +9,7 @@ from quorate.kv.data.values import Growing, String, wrong_type
 from quorate.kv.errors import CommandError
 from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import ALWAYS, Family
 from quorate.kv.table.syntax import Options, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
@@ -31,9 +31,9 @@ CHANGE_STEPS: Final = 12
 DEADLINE_STEPS: Final = 25
 
 
-def string_in(call: Call, key: bytes) -> String | None:
+def string_in(context: Context, key: bytes) -> String | None:
     """Returns the string in a key, or None if it does not exist."""
-    value = call.database.get(key)
+    value = context.database.get(key)
     if value is None or isinstance(value, (bytes, Growing)):  # quicker than with `String`
         return value
     raise wrong_type()
@@ -45,19 +45,19 @@ def _pause_at(number: int) -> None:
         pause_point()
 
 
-def strings_in(call: Call, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
+def strings_in(context: Context, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
     """Returns the string in each key, or None. Another type is an error if `is_strict`."""
-    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
     strings: list[String | None] = []
     for number, key in enumerate(keys):
         _pause_at(number)
-        value = call.database.get(key)
+        value = context.database.get(key)
         if value is None or isinstance(value, String):
             strings.append(value)
         elif is_strict:
             raise wrong_type()
         else:
-            call.spend_from_level_7(UNPACK_STEPS)
+            context.spend_from_level_7(UNPACK_STEPS)
             strings.append(None)
     return strings
 
@@ -72,11 +72,11 @@ def length_of(strings: Sequence[String | None]) -> int:
     return length
 
 
-def as_reply(call: Call, strings: list[String | None]) -> list[bytes | None]:
+def as_reply(context: Context, strings: list[String | None]) -> list[bytes | None]:
     """Returns the strings as bytes, unless they are too long for a reply."""
     length = length_of(strings)
-    call.check_reply(length)
-    call.spend_from_level_7(length // COPIED_PER_STEP)
+    context.check_reply(length)
+    context.spend_from_level_7(length // COPIED_PER_STEP)
     reply: list[bytes | None] = []
     for number, string in enumerate(strings):
         _pause_at(number)
@@ -84,15 +84,15 @@ def as_reply(call: Call, strings: list[String | None]) -> list[bytes | None]:
     return reply
 
 
-def check_room(call: Call, key: bytes, length: int) -> None:
-    """Refuses a command if the key cannot get a string of this length; see `Call.check_growth`."""
+def check_room(context: Context, key: bytes, length: int) -> None:
+    """Refuses a command if the key cannot get a string of this length (`check_growth`)."""
     size = KEY_BYTES + len(key) + length
-    if not call.keyspace.has_room_for(size):  # rare, so most writes save a lookup
-        check_replacement(call, key, size)
+    if not context.keyspace.has_room_for(size):  # rare, so most writes save a lookup
+        check_replacement(context, key, size)
 
 
 def lengthened(
-    call: Call, key: bytes, old: String | None, length: int, parts: list[tuple[int, int]]
+    context: Context, key: bytes, old: String | None, length: int, parts: list[tuple[int, int]]
 ) -> Growing:
     """Pays for the zeros that `Database.growing` adds to the old string, and calls it.
 
@@ -101,28 +101,28 @@ def lengthened(
     """
     added = length - (0 if old is None else len(old))
     if added > 0:
-        call.spend_from_level_7(added // COPIED_PER_STEP)
-        check_room(call, key, length)
-    return call.database.growing(key, length, parts)
+        context.spend_from_level_7(added // COPIED_PER_STEP)
+        check_room(context, key, length)
+    return context.database.growing(key, length, parts)
 
 
-def _set(call: Call, key: bytes, value: bytes, deadline_ms: int | None = None) -> Reply:
-    if len(value) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
+def _set(context: Context, key: bytes, value: bytes, deadline_ms: int | None = None) -> Reply:
+    if len(value) > context.keyspace.max_value_bytes:
+        raise context.keyspace.too_long()
     if deadline_ms is not None:
-        call.spend_from_level_7(DEADLINE_STEPS)
-    check_room(call, key, len(value))
-    call.database.set(key, value, deadline_ms)
+        context.spend_from_level_7(DEADLINE_STEPS)
+    check_room(context, key, len(value))
+    context.database.set(key, value, deadline_ms)
     return OK
 
 
 @STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.")
-def get(call: Call, key: bytes) -> Reply:
-    value = string_in(call, key)
+def get(context: Context, key: bytes) -> Reply:
+    value = string_in(context, key)
     if value is None:
         return None
-    if call.counts_all_work:
-        call.check_reply(len(value))
+    if context.counts_all_work:
+        context.check_reply(len(value))
     return value if type(value) is bytes else copy_string(value)
 
 
@@ -132,8 +132,8 @@ def get(call: Call, key: bytes) -> Reply:
     "The values of several keys, all of one instant. A key that does not exist, or holds no "
     "string, gives nil.",
 )
-def mget(call: Call, *keys: bytes) -> Reply:
-    return as_reply(call, strings_in(call, keys, is_strict=False))
+def mget(context: Context, *keys: bytes) -> Reply:
+    return as_reply(context, strings_in(context, keys, is_strict=False))
 
 
 @STRINGS.command(
@@ -142,16 +142,16 @@ def mget(call: Call, *keys: bytes) -> Reply:
     "The length of a value in bytes; 0 if the key does not exist.",
     keys="-",
 )
-def strlen(call: Call, key: bytes) -> Reply:
-    return len(string_in(call, key) or b"")
+def strlen(context: Context, key: bytes) -> Reply:
+    return len(string_in(context, key) or b"")
 
 
-def _key_of_set(words: list[bytes]) -> UsedKeys:
-    for number in range(3, len(words)):
+def _key_of_set(arguments: list[bytes]) -> UsedKeys:
+    for number in range(3, len(arguments)):
         _pause_at(number)  # options may repeat
-        if words[number][:5].upper() in {b"GET", b"IFEQ"}:
-            return [(words[1], READ | WRITE)]
-    return [(words[1], WRITE)]
+        if arguments[number][:5].upper() in {b"GET", b"IFEQ"}:
+            return [(arguments[1], READ | WRITE)]
+    return [(arguments[1], WRITE)]
 
 
 @STRINGS.command(
@@ -162,24 +162,24 @@ def _key_of_set(words: list[bytes]) -> UsedKeys:
     value_option="GET",
     keys=_key_of_set,
 )
-def set_(call: Call, key: bytes, value: bytes) -> Reply:
-    database, options = call.database, call.options
+def set_(context: Context, key: bytes, value: bytes) -> Reply:
+    database, options = context.database, context.options
     if not options:
-        return _set(call, key, value)
-    if len(value) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
-    deadline_ms = _deadline(call, options, "set")
+        return _set(context, key, value)
+    if len(value) > context.keyspace.max_value_bytes:
+        raise context.keyspace.too_long()
+    deadline_ms = _deadline(context, options, "set")
     compares = "IFEQ" in options
     if "GET" in options:
-        previous = _string_to_answer(call, key)
+        previous = _string_to_answer(context, key)
     else:
-        previous = string_in(call, key) if compares else None
+        previous = string_in(context, key) if compares else None
     old = database.get(key)
     refusal = "XX" if old is None else "NX"
     if refusal not in options and (not compares or previous == options["IFEQ"]):
         if "KEEPTTL" in options and old is not None:
             deadline_ms = database.deadline(key)
-        _set(call, key, value, deadline_ms)
+        _set(context, key, value, deadline_ms)
     elif "GET" not in options:
         return None
     if "GET" not in options:
@@ -187,7 +187,7 @@ def set_(call: Call, key: bytes, value: bytes) -> Reply:
     return None if previous is None else frozen(previous)
 
 
-def _deadline(call: Call, options: Options, command: str) -> int | None:
+def _deadline(context: Context, options: Options, command: str) -> int | None:
     """Returns when a key expires by the options of a command; None if they do not say.
 
     Raises:
@@ -200,13 +200,13 @@ def _deadline(call: Call, options: Options, command: str) -> int | None:
         ("PXAT", 1, True),
     ):
         if name in options:
-            start_ms = 0 if is_date else call.time_ms
+            start_ms = 0 if is_date else context.time_ms
             time = options[name]
             assert isinstance(time, int)
             if not 0 < time <= (MAX_INTEGER - start_ms) // unit_ms:
                 raise CommandError(f"invalid expire time in '{command}' command")
             time_ms = time * unit_ms
-            return call.keyspace.clock.time_of(time_ms) if is_date else start_ms + time_ms
+            return context.keyspace.clock.time_of(time_ms) if is_date else start_ms + time_ms
     return None
 
 
@@ -215,31 +215,31 @@ def _deadline(call: Call, options: Options, command: str) -> int | None:
     "write denyoom",
     "Sets several keys at one instant. Answers OK.",
 )
-def mset(call: Call, *pairs: bytes) -> Reply:
-    database, count, size = call.database, len(pairs) // 2, 0
-    call.spend_from_level_7(CHANGE_STEPS * count)
+def mset(context: Context, *pairs: bytes) -> Reply:
+    database, count, size = context.database, len(pairs) // 2, 0
+    context.spend_from_level_7(CHANGE_STEPS * count)
     for number in range(count):
         _pause_at(number)
         key, value = pairs[2 * number], pairs[2 * number + 1]
-        if len(value) > call.keyspace.max_value_bytes:
-            raise call.keyspace.too_long()
+        if len(value) > context.keyspace.max_value_bytes:
+            raise context.keyspace.too_long()
         size += KEY_BYTES + len(key) + len(value)
-    if call.counts_all_work and not call.keyspace.has_room_for(size):
-        call.check_growth(size - _size_of_distinct(call, pairs[::2]))
+    if context.counts_all_work and not context.keyspace.has_room_for(size):
+        context.check_growth(size - _size_of_distinct(context, pairs[::2]))
     for number in range(count):
         _pause_at(number)
         database.set(pairs[2 * number], pairs[2 * number + 1])
     return OK
 
 
-def _size_of_distinct(call: Call, keys: Sequence[bytes]) -> int:
+def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
     """Returns the computed memory of those keys that exist."""
-    call.spend(LOOKUP_STEPS * len(keys))
+    context.spend(LOOKUP_STEPS * len(keys))
     seen: set[bytes] = set()
     total = 0
     for part in in_parts(keys, KEYS_PER_PART):
         for key in part:
-            size = call.database.size_of(key)
+            size = context.database.size_of(key)
             if size is not None and key not in seen:
                 seen.add(key)
                 total += size
@@ -251,12 +251,12 @@ def _size_of_distinct(call: Call, keys: Sequence[bytes]) -> int:
     "write denyoom fast",
     "Appends to the value of a key, which begins empty. Answers the new length.",
 )
-def append(call: Call, key: bytes, value: bytes) -> Reply:
-    length = len(string_in(call, key) or b"") + len(value)
-    if length > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
-    check_room(call, key, length)
-    return call.database.append(key, value)
+def append(context: Context, key: bytes, value: bytes) -> Reply:
+    length = len(string_in(context, key) or b"") + len(value)
+    if length > context.keyspace.max_value_bytes:
+        raise context.keyspace.too_long()
+    check_room(context, key, length)
+    return context.database.append(key, value)
 
 
 @STRINGS.command(
@@ -265,10 +265,10 @@ def append(call: Call, key: bytes, value: bytes) -> Reply:
     "Sets the value of a key that does not exist. Answers 1, or 0 if it does.",
     level=2,
 )
-def setnx(call: Call, key: bytes, value: bytes) -> Reply:
-    if call.database.get(key) is not None:
+def setnx(context: Context, key: bytes, value: bytes) -> Reply:
+    if context.database.get(key) is not None:
         return 0
-    _set(call, key, value)
+    _set(context, key, value)
     return 1
 
 
@@ -278,9 +278,9 @@ def setnx(call: Call, key: bytes, value: bytes) -> Reply:
     "Sets the value of a key that expires. Answers OK.",
     level=2,
 )
-def setex(call: Call, key: bytes, seconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline(call, {"EX": seconds}, "setex")
-    return _set(call, key, value, deadline_ms)
+def setex(context: Context, key: bytes, seconds: int, value: bytes) -> Reply:
+    deadline_ms = _deadline(context, {"EX": seconds}, "setex")
+    return _set(context, key, value, deadline_ms)
 
 
 @STRINGS.command(
@@ -289,9 +289,9 @@ def setex(call: Call, key: bytes, seconds: int, value: bytes) -> Reply:
     "Sets the value of a key that expires. Answers OK.",
     level=2,
 )
-def psetex(call: Call, key: bytes, milliseconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline(call, {"PX": milliseconds}, "psetex")
-    return _set(call, key, value, deadline_ms)
+def psetex(context: Context, key: bytes, milliseconds: int, value: bytes) -> Reply:
+    deadline_ms = _deadline(context, {"PX": milliseconds}, "psetex")
+    return _set(context, key, value, deadline_ms)
 
 
 @STRINGS.command(
@@ -300,20 +300,20 @@ def psetex(call: Call, key: bytes, milliseconds: int, value: bytes) -> Reply:
     "Sets several keys at one instant, if none of them exists. Answers 1, or 0 if one does.",
     level=2,
 )
-def msetnx(call: Call, *pairs: bytes) -> Reply:
-    call.spend_from_level_7(LOOKUP_STEPS * len(pairs) // 2)
+def msetnx(context: Context, *pairs: bytes) -> Reply:
+    context.spend_from_level_7(LOOKUP_STEPS * len(pairs) // 2)
     for part in in_parts(pairs, 2 * KEYS_PER_PART):
-        if any(call.database.get(key) is not None for key in part[::2]):
+        if any(context.database.get(key) is not None for key in part[::2]):
             return 0
-    mset(call, *pairs)
+    mset(context, *pairs)
     return 1
 
 
-def _string_to_answer(call: Call, key: bytes) -> String | None:
+def _string_to_answer(context: Context, key: bytes) -> String | None:
     """Returns the value with which a write answers. It has many copies on its way to the client."""
-    value = string_in(call, key)
-    if value is not None and call.counts_all_work:
-        call.check_reply(len(value))
+    value = string_in(context, key)
+    if value is not None and context.counts_all_work:
+        context.check_reply(len(value))
     return value
 
 
@@ -325,9 +325,9 @@ def _string_to_answer(call: Call, key: bytes) -> String | None:
     value_option=ALWAYS,
     keys="rw",
 )
-def getset(call: Call, key: bytes, value: bytes) -> Reply:
-    old = _string_to_answer(call, key)
-    _set(call, key, value)
+def getset(context: Context, key: bytes, value: bytes) -> Reply:
+    old = _string_to_answer(context, key)
+    _set(context, key, value)
     return None if old is None else frozen(old)
 
 
@@ -339,11 +339,11 @@ def getset(call: Call, key: bytes, value: bytes) -> Reply:
     value_option=ALWAYS,
     keys="rw",
 )
-def getdel(call: Call, key: bytes) -> Reply:
-    old = _string_to_answer(call, key)
+def getdel(context: Context, key: bytes) -> Reply:
+    old = _string_to_answer(context, key)
     if old is None:
         return None
-    call.database.delete(key)
+    context.database.delete(key)
     return frozen(old)
 
 
@@ -355,30 +355,30 @@ def getdel(call: Call, key: bytes) -> Reply:
     value_option=ALWAYS,
     keys="rw",
 )
-def getex(call: Call, key: bytes) -> Reply:
-    database, options = call.database, call.options
-    value = _string_to_answer(call, key)
+def getex(context: Context, key: bytes) -> Reply:
+    database, options = context.database, context.options
+    value = _string_to_answer(context, key)
     if value is None:
         return None
-    deadline_ms = _deadline(call, options, "getex")
+    deadline_ms = _deadline(context, options, "getex")
     if options:
-        call.spend_from_level_7(DEADLINE_STEPS)
+        context.spend_from_level_7(DEADLINE_STEPS)
     reply = frozen(value)
-    if deadline_ms is not None and deadline_ms <= call.time_ms:
+    if deadline_ms is not None and deadline_ms <= context.time_ms:
         database.delete(key)
     elif options:
         database.set(key, value, deadline_ms)
     return reply
 
 
-def _part(call: Call, key: bytes, start: int, end: int) -> bytes:
+def _part(context: Context, key: bytes, start: int, end: int) -> bytes:
     """Returns the bytes from one position to another, which belongs to them."""
-    value = string_in(call, key) or b""
+    value = string_in(context, key) or b""
     if start < 0 and end < 0 and start > end:
         return b""
     start, end = [max(0, at + len(value) if at < 0 else at) for at in (start, end)]
-    if call.counts_all_work:
-        call.check_reply(min(end + 1, len(value)) - start)
+    if context.counts_all_work:
+        context.check_reply(min(end + 1, len(value)) - start)
     return copy_string(value, start, min(end + 1, len(value)))
 
 
@@ -388,13 +388,13 @@ def _part(call: Call, key: bytes, start: int, end: int) -> bytes:
     "A part of a value, the end included. Negative positions count from the end of the value.",
     level=2,
 )
-def getrange(call: Call, key: bytes, start: int, end: int) -> Reply:
-    return _part(call, key, start, end)
+def getrange(context: Context, key: bytes, start: int, end: int) -> Reply:
+    return _part(context, key, start, end)
 
 
 @STRINGS.command("SUBSTR key start end", "readonly", "The old name of `GETRANGE`.", level=2)
-def substr(call: Call, key: bytes, start: int, end: int) -> Reply:
-    return _part(call, key, start, end)
+def substr(context: Context, key: bytes, start: int, end: int) -> Reply:
+    return _part(context, key, start, end)
 
 
 @STRINGS.command(
@@ -404,16 +404,16 @@ def substr(call: Call, key: bytes, start: int, end: int) -> Reply:
     "Answers the new length.",
     level=2,
 )
-def setrange(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
+def setrange(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
     start = parse_integer(offset)
     if start < 0:
         raise CommandError("offset is out of range")
-    old = string_in(call, key)
+    old = string_in(context, key)
     if not value:
         return len(old or b"")
-    if start + len(value) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
+    if start + len(value) > context.keyspace.max_value_bytes:
+        raise context.keyspace.too_long()
     stop = start + len(value)
-    string = lengthened(call, key, old, stop, [(start, stop)])
+    string = lengthened(context, key, old, stop, [(start, stop)])
     string[start:stop] = value
     return len(string)

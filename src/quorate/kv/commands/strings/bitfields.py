@@ -10,7 +10,7 @@ from quorate.kv.commands.strings.bits import BITS, parse_offset
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release
 from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
@@ -80,7 +80,7 @@ class _Operation(msgspec.Struct, frozen=True, gc=False):
     number: int = 0
 
 
-def _field(call: Call, type_: bytes, offset: bytes) -> _Field:
+def _field(context: Context, type_: bytes, offset: bytes) -> _Field:
     try:
         bits = parse_integer(type_[1:])
     except CommandError:
@@ -89,21 +89,21 @@ def _field(call: Call, type_: bytes, offset: bytes) -> _Field:
     if type_[:1] not in {b"i", b"u"} or not 0 < bits <= 63 + is_signed:
         raise CommandError(_WRONG_TYPE)
     unit = bits if offset.startswith(b"#") else 1
-    start = unit * parse_offset(call, offset.removeprefix(b"#"), unit)
+    start = unit * parse_offset(context, offset.removeprefix(b"#"), unit)
     return _Field(start, bits, -(1 << bits - 1) if is_signed else 0)
 
 
-def _operations(call: Call, words: tuple[bytes, ...]) -> list[_Operation]:
-    if call.counts_all_work:
-        call.spend(_WORD_STEPS * len(words))
-        return [*_parse(call, words)]
-    operations = [*islice(_parse(call, words), _LEVEL_3_MAX_OPERATIONS + 1)]
+def _operations(context: Context, arguments: tuple[bytes, ...]) -> list[_Operation]:
+    if context.counts_all_work:
+        context.spend(_WORD_STEPS * len(arguments))
+        return [*_parse(context, arguments)]
+    operations = [*islice(_parse(context, arguments), _LEVEL_3_MAX_OPERATIONS + 1)]
     if len(operations) > _LEVEL_3_MAX_OPERATIONS:
         raise CommandError(f"BITFIELD takes up to {_LEVEL_3_MAX_OPERATIONS} operations")
     return operations
 
 
-def _parse(call: Call, words: tuple[bytes, ...]) -> Iterator[_Operation]:
+def _parse(context: Context, words: tuple[bytes, ...]) -> Iterator[_Operation]:
     overflow, position = b"WRAP", 0
     while position < len(words):
         pause_point()
@@ -118,7 +118,7 @@ def _parse(call: Call, words: tuple[bytes, ...]) -> Iterator[_Operation]:
             if overflow not in _OVERFLOWS:
                 raise CommandError("Invalid OVERFLOW type specified")
             continue
-        field = _field(call, arguments[0], arguments[1])
+        field = _field(context, arguments[0], arguments[1])
         number = parse_integer(arguments[2]) if length == _LENGTHS[b"SET"] else 0
         yield _Operation(name, field, overflow, number)
 
@@ -144,11 +144,11 @@ def _each(operations: list[_Operation]) -> Iterator[_Operation]:
         yield from part
 
 
-def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
+def _key_of_bitfield(arguments: list[bytes]) -> UsedKeys:
     writes = any(
-        word[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(words[2:]) for word in part
+        word[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(arguments[2:]) for word in part
     )
-    return [(words[1], READ | WRITE if writes else READ)]
+    return [(arguments[1], READ | WRITE if writes else READ)]
 
 
 @BITS.command(
@@ -160,19 +160,19 @@ def _key_of_bitfield(words: list[bytes]) -> UsedKeys:
     level=3,
     keys=_key_of_bitfield,
 )
-def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
-    operations = _operations(call, words)
-    value = string_in(call, key)
+def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    operations = _operations(context, arguments)
+    value = string_in(context, key)
     end = max((each.field.end for each in _each(operations) if each.name != b"GET"), default=0)
     if not end:
         return [each.field.read(value or b"") for each in _each(operations)]
     length = -(-end // 8)
-    lengthened(call, key, value, length, [(0, 0)])  # an undo has to know the old length
+    lengthened(context, key, value, length, [(0, 0)])  # an undo has to know the old length
     replies: list[int | None] = []
     for part in in_parts(operations, _OPERATIONS_PER_PART):
         fields = [each.field for each in part if each.name != b"GET"]
         written = [(field.start // 8, -(-field.end // 8)) for field in fields]
-        string = call.database.growing(key, length, written)
+        string = context.database.growing(key, length, written)
         replies += [
             each.field.read(string) if each.name == b"GET" else _execute(string, each)
             for each in part
@@ -187,9 +187,9 @@ def bitfield(call: Call, key: bytes, *words: bytes) -> Reply:
     "The same with `GET` only.",
     level=3,
 )
-def bitfield_ro(call: Call, key: bytes, *words: bytes) -> Reply:
-    operations = _operations(call, words)
+def bitfield_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    operations = _operations(context, arguments)
     if any(each.name != b"GET" for each in _each(operations)):
         raise CommandError("BITFIELD_RO only supports the GET subcommand")
-    value = string_in(call, key) or b""
+    value = string_in(context, key) or b""
     return [each.field.read(value) for each in _each(operations)]

@@ -14,7 +14,7 @@ from quorate.kv.commands.strings.basic import (
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.string_parts import joined
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
@@ -43,34 +43,34 @@ MAX_WORK = 4 * 1024 * 1024
 _LEVEL_6_BYTES_PER_STEP = 32
 
 
-def _check_old_limit(call: Call, size: int) -> None:
+def _check_old_limit(context: Context, size: int) -> None:
     if size > MAX_WORK:
         raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
-    if call.is_scripted:
-        call.spend(size // _LEVEL_6_BYTES_PER_STEP)
+    if context.is_scripted:
+        context.spend(size // _LEVEL_6_BYTES_PER_STEP)
 
 
-def parse_offset(call: Call, offset: bytes, unit: int = 1) -> int:
+def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
     """Returns the number of a bit, or of a group of `unit` bits, that a string can have."""
     try:
         number = parse_integer(offset)
     except CommandError:
         number = -1
-    if not 0 <= unit * number < 8 * call.keyspace.max_value_bytes:
+    if not 0 <= unit * number < 8 * context.keyspace.max_value_bytes:
         raise CommandError("bit offset is not an integer or out of range")
     return number
 
 
-def _place(call: Call, offset: bytes) -> tuple[int, int]:
+def _place(context: Context, offset: bytes) -> tuple[int, int]:
     """Returns the byte that has a bit, and the value of the bit in it."""
-    number = parse_offset(call, offset)
+    number = parse_offset(context, offset)
     return number // 8, 0x80 >> number % 8
 
 
 @BITS.command("GETBIT key offset", "readonly fast", "One bit; 0 behind the end.", level=2)
-def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
-    position, mask = _place(call, offset)
-    value = string_in(call, key) or b""
+def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
+    position, mask = _place(context, offset)
+    value = string_in(context, key) or b""
     return int(position < len(value) and value[position] & mask > 0)
 
 
@@ -81,21 +81,23 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     level=2,
     keys="rw",
 )
-def setbit(call: Call, key: bytes, offset: bytes, value: bytes) -> Reply:
-    position, mask = _place(call, offset)
+def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
+    position, mask = _place(context, offset)
     if value not in {b"0", b"1"}:
         raise CommandError("bit is not an integer or out of range")
-    string = lengthened(call, key, string_in(call, key), position + 1, [(position, position + 1)])
+    string = lengthened(
+        context, key, string_in(context, key), position + 1, [(position, position + 1)]
+    )
     old = string[position]
     string[position] = old | mask if value == b"1" else old & ~mask
     return int(old & mask > 0)
 
 
-def _range(length: int, words: tuple[bytes, ...]) -> tuple[int, int]:
+def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
     """Returns the first bit of a range, and the one behind the last."""
-    start = parse_integer(words[0]) if words else 0
-    end = parse_integer(words[1]) if len(words) > 1 else -1
-    unit = words[2].upper() if len(words) > 2 else b"BYTE"
+    start = parse_integer(arguments[0]) if arguments else 0
+    end = parse_integer(arguments[1]) if len(arguments) > 1 else -1
+    unit = arguments[2].upper() if len(arguments) > 2 else b"BYTE"
     if unit not in {b"BYTE", b"BIT"}:
         raise CommandError("syntax error")
     bits = 1 if unit == b"BIT" else 8
@@ -104,10 +106,10 @@ def _range(length: int, words: tuple[bytes, ...]) -> tuple[int, int]:
     return bits * start, bits * min(end + 1, units)
 
 
-def _parts(call: Call, start: int, end: int) -> Iterator[tuple[int, int]]:
+def _parts(context: Context, start: int, end: int) -> Iterator[tuple[int, int]]:
     """Cuts a range of bits into shorter ones, with pause points between them."""
-    if start < end and not call.counts_all_work:
-        _check_old_limit(call, (end - start) // 8)
+    if start < end and not context.counts_all_work:
+        _check_old_limit(context, (end - start) // 8)
     while start < end:
         stop = min(end, 8 * (start // 8 + _PART_BYTES))
         yield start, stop
@@ -131,13 +133,13 @@ def _bits(value: String, start: int, end: int) -> int:
     level=2,
     is_slow=True,
 )
-def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
-    if len(words) == 1:
+def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    if len(arguments) == 1:
         raise CommandError("syntax error")
-    value = string_in(call, key) or b""
-    start, end = _range(len(value), words)
-    call.spend_from_level_7(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
-    return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(call, start, end))
+    value = string_in(context, key) or b""
+    start, end = _range(len(value), arguments)
+    context.spend_from_level_7(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
+    return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(context, start, end))
 
 
 @BITS.command(
@@ -148,28 +150,28 @@ def bitcount(call: Call, key: bytes, *words: bytes) -> Reply:
     level=2,
     is_slow=True,
 )
-def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
+def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply:
     if parse_integer(bit) not in {0, 1}:
         raise CommandError("The bit argument must be 1 or 0.")
-    value = string_in(call, key)
+    value = string_in(context, key)
     if value is None:
         return -1 if bit == b"1" else 0
-    start, end = _range(len(value), words)
+    start, end = _range(len(value), arguments)
     if start >= end:
         return -1
     skipped = _UNIFORM[bit == b"0"]
-    for first, stop in _parts(call, start, end):
+    for first, stop in _parts(context, start, end):
         size = (stop - first) // 8
-        call.spend_from_level_7(size // COPIED_PER_STEP)
+        context.spend_from_level_7(size // COPIED_PER_STEP)
         if value.startswith(skipped, first // 8):
             continue
-        call.spend_from_level_7(size // _CONVERTED_PER_STEP)
+        context.spend_from_level_7(size // _CONVERTED_PER_STEP)
         found = _bits(value, first, stop)
         if bit == b"0":
             found ^= (1 << stop - first) - 1
         if found:
             return stop - found.bit_length()
-    return end if bit == b"0" and len(words) < 2 else -1
+    return end if bit == b"0" and len(arguments) < 2 else -1
 
 
 @BITS.command(
@@ -181,29 +183,29 @@ def bitpos(call: Call, key: bytes, bit: bytes, *words: bytes) -> Reply:
     is_slow=True,
     keys="w r",
 )
-def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
+def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
     name = operation.upper()
     if name not in _OPERATIONS and name != b"NOT":
         raise CommandError("syntax error")
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("BITOP NOT must be called with a single source key.")
-    strings = strings_in(call, keys, is_strict=True)
+    strings = strings_in(context, keys, is_strict=True)
     values = [string for part in in_parts(strings) for string in part if string]
     length = max(max(map(len, part), default=0) for part in in_parts(values))
     size = length_of(values)
-    if call.counts_all_work:
-        call.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
+    if context.counts_all_work:
+        context.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
     else:
-        _check_old_limit(call, size)
-        if call.is_scripted:  # as if short strings were filled up
-            call.spend(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
+        _check_old_limit(context, size)
+        if context.is_scripted:  # as if short strings were filled up
+            context.spend(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
     if not length:
-        call.database.delete(destination)
+        context.database.delete(destination)
         return 0
-    check_room(call, destination, length)
+    check_room(context, destination, length)
     if name == b"AND" and len(values) < len(keys):
         values = []
-    call.database.set(destination, joined(_combined(name, values, length), length))
+    context.database.set(destination, joined(_combined(name, values, length), length))
     return length
 
 

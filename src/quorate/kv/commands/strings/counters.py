@@ -6,7 +6,7 @@ from quorate.kv.commands.strings.basic import check_room, string_in
 from quorate.kv.commands.strings.long_double import LONGEST_FLOAT, add, format_float, parse_float
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
@@ -23,14 +23,14 @@ def _beginning(string: String, longest: int) -> bytes:
     return bytes(string if len(string) <= longest else string[: longest + 1])
 
 
-def _add(call: Call, key: bytes, increment: int) -> int:
-    database = call.database
-    old = string_in(call, key)
+def _add(context: Context, key: bytes, increment: int) -> int:
+    database = context.database
+    old = string_in(context, key)
     total = (0 if old is None else parse_integer(_beginning(old, _LONGEST_INTEGER))) + increment
     if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
         raise CommandError("increment or decrement would overflow")
     if old is None:
-        check_room(call, key, _LONGEST_INTEGER)
+        check_room(context, key, _LONGEST_INTEGER)
     database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
     return total
 
@@ -42,8 +42,8 @@ def _add(call: Call, key: bytes, increment: int) -> int:
     level=2,
     keys="rw",
 )
-def incr(call: Call, key: bytes) -> Reply:
-    return _add(call, key, 1)
+def incr(context: Context, key: bytes) -> Reply:
+    return _add(context, key, 1)
 
 
 @COUNTERS.command(
@@ -53,8 +53,8 @@ def incr(call: Call, key: bytes) -> Reply:
     level=2,
     keys="rw",
 )
-def decr(call: Call, key: bytes) -> Reply:
-    return _add(call, key, -1)
+def decr(context: Context, key: bytes) -> Reply:
+    return _add(context, key, -1)
 
 
 @COUNTERS.command(
@@ -64,8 +64,8 @@ def decr(call: Call, key: bytes) -> Reply:
     level=2,
     keys="rw",
 )
-def incrby(call: Call, key: bytes, increment: int) -> Reply:
-    return _add(call, key, increment)
+def incrby(context: Context, key: bytes, increment: int) -> Reply:
+    return _add(context, key, increment)
 
 
 @COUNTERS.command(
@@ -75,10 +75,10 @@ def incrby(call: Call, key: bytes, increment: int) -> Reply:
     level=2,
     keys="rw",
 )
-def decrby(call: Call, key: bytes, decrement: int) -> Reply:
+def decrby(context: Context, key: bytes, decrement: int) -> Reply:
     if decrement < -MAX_INTEGER:
         raise CommandError("decrement would overflow")
-    return _add(call, key, -decrement)
+    return _add(context, key, -decrement)
 
 
 @COUNTERS.command(
@@ -88,12 +88,12 @@ def decrby(call: Call, key: bytes, decrement: int) -> Reply:
     level=2,
     keys="rw",
 )
-def incrbyfloat(call: Call, key: bytes, number: bytes) -> Reply:
-    database = call.database
-    old = string_in(call, key)
-    call.spend_from_level_7(_FLOAT_STEPS)
+def incrbyfloat(context: Context, key: bytes, number: bytes) -> Reply:
+    database = context.database
+    old = string_in(context, key)
+    context.spend_from_level_7(_FLOAT_STEPS)
     before = parse_float(b"0" if old is None else _beginning(old, LONGEST_FLOAT))
     total = format_float(add(before, parse_float(number)))
-    check_room(call, key, len(total))
+    check_room(context, key, len(total))
     database.set(key, total, None if old is None else database.deadline(key))
     return total

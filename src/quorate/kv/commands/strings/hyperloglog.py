@@ -20,7 +20,7 @@ from quorate.kv.commands.strings.hyperloglog_format import (
 )
 from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.values import String
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
@@ -40,33 +40,35 @@ _SHORT_CODES_PER_STEP: Final = 16
 _ELEMENTS_PER_PART: Final = 32
 
 
-def _hyperloglog_in(call: Call, key: bytes) -> String | None:
-    string = string_in(call, key)
+def _hyperloglog_in(context: Context, key: bytes) -> String | None:
+    string = string_in(context, key)
     if string is not None:
         check_header(string)
     return string
 
 
-def _store(call: Call, key: bytes, string: bytes) -> None:
-    if len(string) > call.keyspace.max_value_bytes:
-        raise call.keyspace.too_long()
-    check_room(call, key, len(string))
-    database = call.database
+def _store(context: Context, key: bytes, string: bytes) -> None:
+    if len(string) > context.keyspace.max_value_bytes:
+        raise context.keyspace.too_long()
+    check_room(context, key, len(string))
+    database = context.database
     database.set(key, string, None if database.get(key) is None else database.deadline(key))
 
 
-def _union_of(call: Call, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
+def _union_of(context: Context, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """Returns the registers of the union, and whether all strings are sparse."""
-    call.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
     are_sparse = True
 
     def decoded() -> Iterator[bytes]:  # one at a time: each is far longer than its string may be
         nonlocal are_sparse
         for part in in_parts(keys, KEYS_PER_PART):
             for key in part:
-                string = _hyperloglog_in(call, key)
+                string = _hyperloglog_in(context, key)
                 if string is not None:
-                    call.spend(_DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string)))
+                    context.spend(
+                        _DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string))
+                    )
                     are_sparse = are_sparse and not is_dense(string)
                     yield decode(string)
 
@@ -79,21 +81,23 @@ def _walk_steps(string: bytes | bytearray) -> int:
     return len(string) // _SHORT_CODES_PER_STEP + _LONG_CODE_STEPS * count_long_codes(string)
 
 
-def _add_to_dense(call: Call, key: bytes, old: String, elements: tuple[bytes, ...]) -> bool:
+def _add_to_dense(context: Context, key: bytes, old: String, elements: tuple[bytes, ...]) -> bool:
     higher: dict[int, int] = {}
     for part in in_parts(elements, _ELEMENTS_PER_PART):
         for register, rank in map(register_and_rank, part):
             if rank > (higher.get(register) or dense_rank(old, register)):
                 higher[register] = rank
     if higher:
-        string = call.database.growing(key, DENSE_BYTES, [(0, DENSE_BYTES)])
+        string = context.database.growing(key, DENSE_BYTES, [(0, DENSE_BYTES)])
         for changes in in_parts([*higher.items()]):
             for register, rank in changes:
                 raise_rank(string, register, rank)
     return bool(higher)
 
 
-def _add_to_sparse(call: Call, key: bytes, old: String | None, elements: tuple[bytes, ...]) -> bool:
+def _add_to_sparse(
+    context: Context, key: bytes, old: String | None, elements: tuple[bytes, ...]
+) -> bool:
     # On a copy: a later element may find the string damaged.
     string, has_changed = bytearray(old or EMPTY), old is None
     steps = _SEARCH_STEPS + _walk_steps(string)
@@ -104,10 +108,10 @@ def _add_to_sparse(call: Call, key: bytes, old: String | None, elements: tuple[b
                 if register_with_rank in seen:
                     continue
                 seen.add(register_with_rank)
-                call.spend(steps)
+                context.spend(steps)
             has_changed |= raise_rank(string, *register_with_rank)
     if has_changed:
-        _store(call, key, bytes(string))
+        _store(context, key, bytes(string))
     return has_changed
 
 
@@ -116,12 +120,14 @@ def _add_to_sparse(call: Call, key: bytes, old: String | None, elements: tuple[b
     "write denyoom fast",
     "Adds elements to a HyperLogLog. Answers 1 if it has changed, else 0.",
 )
-def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
-    old = _hyperloglog_in(call, key)
-    call.spend(_ELEMENT_STEPS * len(elements) + sum(map(len, elements)) // _HASHED_BYTES_PER_STEP)
+def pfadd(context: Context, key: bytes, *elements: bytes) -> Reply:
+    old = _hyperloglog_in(context, key)
+    context.spend(
+        _ELEMENT_STEPS * len(elements) + sum(map(len, elements)) // _HASHED_BYTES_PER_STEP
+    )
     if old is not None and is_dense(old):
-        return int(_add_to_dense(call, key, old, elements))
-    return int(_add_to_sparse(call, key, old, elements))
+        return int(_add_to_dense(context, key, old, elements))
+    return int(_add_to_sparse(context, key, old, elements))
 
 
 @_command(
@@ -130,14 +136,14 @@ def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
     "About how many distinct elements were added to any of the keys; the standard error is 0.81 %.",
     is_slow=True,
 )
-def pfcount(call: Call, *keys: bytes) -> Reply:
+def pfcount(context: Context, *keys: bytes) -> Reply:
     if len(keys) == 1:
-        string = _hyperloglog_in(call, keys[0])
+        string = _hyperloglog_in(context, keys[0])
         known = 0 if string is None else cached_estimate(string)
         if known is not None:
             return known
-    call.spend(_ESTIMATE_STEPS)
-    return estimate(_union_of(call, keys)[0])
+    context.spend(_ESTIMATE_STEPS)
+    return estimate(_union_of(context, keys)[0])
 
 
 @_command(
@@ -146,9 +152,9 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
     "Adds the elements of other HyperLogLogs to the first one.",
     keys="rw r",
 )
-def pfmerge(call: Call, *keys: bytes) -> Reply:
-    registers, are_sparse = _union_of(call, keys)
-    call.spend(_ENCODE_SPARSE_STEPS if are_sparse else _DECODE_STEPS)
-    old = string_in(call, keys[0]) or EMPTY
-    _store(call, keys[0], encode(registers, old, may_be_sparse=are_sparse))
+def pfmerge(context: Context, *keys: bytes) -> Reply:
+    registers, are_sparse = _union_of(context, keys)
+    context.spend(_ENCODE_SPARSE_STEPS if are_sparse else _DECODE_STEPS)
+    old = string_in(context, keys[0]) or EMPTY
+    _store(context, keys[0], encode(registers, old, may_be_sparse=are_sparse))
     return OK

@@ -12,7 +12,7 @@ from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.string_parts import frozen
-from quorate.kv.table.context import Call
+from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
 
@@ -60,9 +60,9 @@ def _rows(one: bytes, other: bytes) -> tuple[bytearray, int]:
     return rows, len(other) - row.bit_count()
 
 
-def _pay(call: Call, one: int, other: int) -> None:
+def _pay(context: Context, one: int, other: int) -> None:
     """Counts the work for strings of these lengths, or refuses them."""
-    if not call.counts_all_work:
+    if not context.counts_all_work:
         if max(one, other) > _LEVEL_3_MAX_LENGTH or one * other > _LEVEL_3_MAX_CELLS:
             raise CommandError(
                 f"LCS takes strings of up to {_LEVEL_3_MAX_LENGTH} bytes, and the product of both "
@@ -71,7 +71,7 @@ def _pay(call: Call, one: int, other: int) -> None:
     elif one * other > _MAX_CELLS:
         raise CommandError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
     letter_steps = min(256, one, other) * (_LETTER_STEPS + other // _TRANSLATED_PER_STEP)
-    call.spend_from_level_7(
+    context.spend_from_level_7(
         _BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps
     )
 
@@ -111,17 +111,17 @@ def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
     level=3,
     is_slow=True,
 )
-def lcs(call: Call, key1: bytes, key2: bytes) -> Reply:
-    values = [call.database.get(key) or b"" for key in (key1, key2)]
+def lcs(context: Context, key1: bytes, key2: bytes) -> Reply:
+    values = [context.database.get(key) or b"" for key in (key1, key2)]
     strings = [value for value in values if isinstance(value, String)]
     if len(strings) < len(values):
         raise CommandError("The specified keys must contain string values")
-    options = call.options
+    options = context.options
     if "LEN" in options and "IDX" in options:
         raise CommandError("If you want both the length and indexes, please just use IDX.")
     if not all(strings):
         strings = [b"", b""]
-    _pay(call, *map(len, strings))
+    _pay(context, *map(len, strings))
     one, other = map(frozen, strings)
     rows, length = _rows(one, other)
     if "LEN" in options:

@@ -1,9 +1,9 @@
-"""Whether the cluster can lose the data of a node, under each configuration that may be in force."""
+"""Whether the cluster can lose the data of a node, in each configuration that may be in force."""
 
 from collections.abc import Iterator, Sequence
 
 from quorate.raft.configuration import Configuration
-from quorate.testing.simulator.checks.tolerance import CommittedConfigurations
+from quorate.testing.simulator.checks.configurations import CommittedConfigurations
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.operator import Operator
 

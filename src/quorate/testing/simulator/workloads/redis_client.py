@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
-from quorate.client.core.pipelines.client_state import Conversation
+from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
 from quorate.testing.simulator.checks.history import Append, History, Read, Writer
@@ -83,7 +83,7 @@ class RedisClient:
         self._rng = rng
         self._pause_us = pause_us
         self._cancellations = rng.choice(_CANCELLATIONS)
-        self._conversation = Conversation(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
+        self._conversation = ClientState(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
         self._link = RedisLink(dial=dial, scheduler=scheduler, rng=rng)
         self._writers = 0
         self._writer = self._new_writer()

@@ -38,7 +38,7 @@ class Rehearsal:
         refusal = None
         if change.commands:
             name = max((key[1] for key in change.written), key=len, default=b"")
-            longest = max((max(words, key=len) for words in change.commands), key=len)
+            longest = max((max(arguments, key=len) for arguments in change.commands), key=len)
             refusal = self._sizes.refusal(name, longest)
         self._losses.follow(change, refusal)
 

@@ -63,10 +63,10 @@ class Replay:
             if change.is_deletion and change.written[0] in self._foreign:
                 return
             change = self._apart_from_foreign_keys(database, change)
-        for words in change.commands:
-            if (keys := keys_of(database, words)) is not None:
-                self._deadlines.follow(words, *keys)
-        held = [self._deadlines.hold(database, words) for words in change.commands]
+        for arguments in change.commands:
+            if (keys := keys_of(database, arguments)) is not None:
+                self._deadlines.follow(arguments, *keys)
+        held = [self._deadlines.hold(database, arguments) for arguments in change.commands]
         spans_databases = any(key[0] != database for key in change.written)
         if spans_databases:
             self._flush()
@@ -96,10 +96,10 @@ class Replay:
         queues, self._queues = self._queues, {}
         self._queued = self._queued_bytes = 0
         for database, changes in queues.items():
-            commands = [words for change in changes for words in change.commands]
+            commands = [arguments for change in changes for arguments in change.commands]
             replies = iter(self._target.write(database, commands) if commands else [])
             for change in changes:
-                refusals = [_refusal(words, next(replies)) for words in change.commands]
+                refusals = [_refusal(arguments, next(replies)) for arguments in change.commands]
                 self._losses.follow(change, next(filter(None, refusals), None))
 
     def field_deadlines(self, key: Key, fields: Words) -> list[int | None]:
@@ -155,16 +155,16 @@ class Replay:
             for reply in self._target.write(database, [[b"DEL", name] for _, name in group]):
                 check_fatal(reply)
 
-    def _execute(self, database: int, words: Words) -> None:
-        (reply,) = self._target.write(database, [words])
+    def _execute(self, database: int, arguments: Words) -> None:
+        (reply,) = self._target.write(database, [arguments])
         if isinstance(reply, Exception):
-            raise ImportFailedError(f"the cluster refuses {words[0].decode()}: {reply}")
+            raise ImportFailedError(f"the cluster refuses {arguments[0].decode()}: {reply}")
 
 
-def _refusal(words: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
+def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
     check_fatal(reply)
     if isinstance(reply, Exception):
         return str(reply)
-    if reply == 0 and words[0] in ANSWER_ONE and words[0] != b"PEXPIREAT":
-        return f"its {words[0].decode()} has no effect, though it had one in the source"
+    if reply == 0 and arguments[0] in ANSWER_ONE and arguments[0] != b"PEXPIREAT":
+        return f"its {arguments[0].decode()} has no effect, though it had one in the source"
     return None

@@ -164,16 +164,16 @@ class _Reading:
         elif part.path.suffix == ".rdb":
             raise SourceError("it has no RDB data: copy it again")
         reader = CommandReader(part.file, part.size)
-        for database, words in reader.commands():
+        for database, arguments in reader.commands():
             self.commands += 1
             if self.commands % RECORDS_PER_REPORT == 0:
                 self._show_progress(part)
             try:
-                self._execute(database, words)
+                self._execute(database, arguments)
             except (ValueError, IndexError):
                 raise SourceError(
-                    f"the command {quoted(words[0])} at byte {reader.offset} has arguments that "
-                    "Quorate does not know: let Redis rewrite the files with BGREWRITEAOF"
+                    f"the command {quoted(arguments[0])} at byte {reader.offset} has arguments "
+                    "that Quorate does not know: let Redis rewrite the files with BGREWRITEAOF"
                 ) from None
         self.dropped_bytes = max(0, part.size - reader.offset)
 
@@ -190,8 +190,8 @@ class _Reading:
         share = part.file.tell() / max(1, part.size)
         self._console.show_progress(f"{self._activity} {part.path.name}: {share:.0%}")
 
-    def _execute(self, database: int, words: Words) -> None:
-        name = words[0]
+    def _execute(self, database: int, arguments: Words) -> None:
+        name = arguments[0]
         if name in translation.WITHOUT_EFFECT:
             return
         if name in translation.SCRIPTS:
@@ -200,22 +200,24 @@ class _Reading:
                 "write any key: let Redis rewrite the file with BGREWRITEAOF"
             )
         if name == b"FUNCTION":
-            self.libraries.execute(words)
+            self.libraries.execute(arguments)
         elif name == b"SWAPDB":
-            self._writer.swap(int(words[1]), int(words[2]))
+            self._writer.swap(int(arguments[1]), int(arguments[2]))
         elif name in translation.ON_DATABASES:
             self._writer.clear(None if name == b"FLUSHALL" else [database])
         else:
-            self._change_keys(database, words)
+            self._change_keys(database, arguments)
 
-    def _change_keys(self, database: int, words: Words) -> None:
+    def _change_keys(self, database: int, arguments: Words) -> None:
         try:
-            for change in changes_of(database, words, self._now_ms, self._writer.field_deadlines):
+            for change in changes_of(
+                database, arguments, self._now_ms, self._writer.field_deadlines
+            ):
                 self._writer.apply(database, change)
         except UnknownCommandError:
             if len(self.unknown_commands) < MAX_UNKNOWN_COMMANDS:
-                self.unknown_commands[words[0]] = None
+                self.unknown_commands[arguments[0]] = None
             # Nearly every command has its key in the first place.
-            keys = [(database, name) for name in words[1:2]]
-            reason = f"Quorate does not have the command {quoted(words[0])}"
+            keys = [(database, name) for name in arguments[1:2]]
+            reason = f"Quorate does not have the command {quoted(arguments[0])}"
             self._writer.apply(database, Change([], keys, [], reason))

@@ -16,12 +16,12 @@ _BIN_32: Final = 0xC6
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-def decode_words(encoded: msgspec.Raw) -> list[bytes]:
+def decode_arguments(encoded: msgspec.Raw) -> list[bytes]:
     """Returns the words of an array, or raises `msgspec.DecodeError`. It may pause."""
     view = memoryview(encoded)
     if view[0] != _LONG_ARRAY:
         return _decode(encoded)
-    words: list[bytes] = []
+    arguments: list[bytes] = []
     end, length = _HEAD_BYTES, len(view)
     while end < length:
         start, count = end, 0
@@ -35,6 +35,6 @@ def decode_words(encoded: msgspec.Raw) -> list[bytes]:
             else:  # no node writes this
                 return _decode(encoded)
             count += 1
-        words += _decode(bytes([_LONG_ARRAY]) + count.to_bytes(4) + view[start:end])
+        arguments += _decode(bytes([_LONG_ARRAY]) + count.to_bytes(4) + view[start:end])
         pause_point()
-    return words
+    return arguments

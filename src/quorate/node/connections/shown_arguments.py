@@ -9,48 +9,50 @@ _WITH_SECRETS: Final = frozenset({b"ACL", b"AUTH", b"CONFIG", b"HELLO"})
 _LONGEST_WITH_SECRETS: Final = 6
 
 
-def shown_words(
-    words: list[bytes], most_words: int = SLOW_LOG_WORDS, most_bytes: int = SLOW_LOG_WORD_BYTES
+def shown_arguments(
+    arguments: list[bytes], most_words: int = SLOW_LOG_WORDS, most_bytes: int = SLOW_LOG_WORD_BYTES
 ) -> tuple[bytes, ...]:
     """Returns the words of a call whose name is in capitals."""
-    count = len(words) if len(words) <= most_words else most_words - 1
-    has_secrets = words[0] in _WITH_SECRETS
-    hidden_from = _first_hidden_in_batch(words, count) if words[0] == b"QUORATE.BATCH" else count
+    count = len(arguments) if len(arguments) <= most_words else most_words - 1
+    has_secrets = arguments[0] in _WITH_SECRETS
+    hidden_from = (
+        _first_hidden_in_batch(arguments, count) if arguments[0] == b"QUORATE.BATCH" else count
+    )
     shown: list[bytes] = []
     for position in range(count):
-        word = words[position]
+        word = arguments[position]
         if position >= hidden_from or (
-            has_secrets and position > 0 and _is_secret(words, position)
+            has_secrets and position > 0 and _is_secret(arguments, position)
         ):
             word = _REDACTED
         elif len(word) > most_bytes:
             word = word[:most_bytes] + b"... (%d more bytes)" % (len(word) - most_bytes)
         shown.append(word)
-    if count < len(words):
-        shown.append(b"... (%d more arguments)" % (len(words) - count))
+    if count < len(arguments):
+        shown.append(b"... (%d more arguments)" % (len(arguments) - count))
     return tuple(shown)
 
 
-def _first_hidden_in_batch(words: list[bytes], count: int) -> int:
+def _first_hidden_in_batch(arguments: list[bytes], count: int) -> int:
     """Returns the position behind the first name of a command that may have a password.
 
     A batch is accepted even if calls in it are refused. Each name follows a number of words, also
     inside of a `QUORATE.EXEC`. A key or value that looks like this only hides more.
     """
     for position in range(1, count):
-        word = words[position]
+        word = arguments[position]
         is_short = len(word) <= _LONGEST_WITH_SECRETS
-        if is_short and word.upper() in _WITH_SECRETS and words[position - 1].isdigit():
+        if is_short and word.upper() in _WITH_SECRETS and arguments[position - 1].isdigit():
             return position + 1
     return count
 
 
-def _is_secret(words: list[bytes], position: int) -> bool:
-    name, before = words[0], words[position - 1].upper()
+def _is_secret(arguments: list[bytes], position: int) -> bool:
+    name, before = arguments[0], arguments[position - 1].upper()
     if name == b"ACL":
-        return position > 1 and words[1].upper() in {b"DELUSER", b"GETUSER", b"SETUSER"}
+        return position > 1 and arguments[1].upper() in {b"DELUSER", b"GETUSER", b"SETUSER"}
     if name == b"CONFIG":
-        return words[1].upper() == b"SET" and before in {b"MASTERAUTH", b"REQUIREPASS"}
+        return arguments[1].upper() == b"SET" and before in {b"MASTERAUTH", b"REQUIREPASS"}
     if name == b"HELLO":
-        return position > 1 and b"AUTH" in {before, words[position - 2].upper()}
+        return position > 1 and b"AUTH" in {before, arguments[position - 2].upper()}
     return True
