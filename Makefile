@@ -15,7 +15,7 @@ FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
 COMPILED := src/quorate/compiled.json
 
-.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines ioredis lint check format coverage soak fuzz bench docs clean
+.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines ioredis lint check format coverage soak fuzz bench reference docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -91,6 +91,9 @@ fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minut
 
 bench: $(COMPILED) $(PEERS_INSTALLED)  ## beside the systems that one would take in its place, in ten minutes
 	$(RUN) benchmarks.comparison
+
+reference: $(INSTALLED)  ## generate the reference pages and the alert rules from the definitions
+	$(RUN) scripts.reference
 
 docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
 	NO_MKDOCS_2_WARNING=1 $(DOCS_VENV)/bin/python -m mkdocs build --strict

@@ -62,7 +62,7 @@ groups:
             Look at SLOWLOG GET, end monitors, and spread the clients over the nodes. If
             quorate_node_info says `interpreted`, install the compiled build.
 
-  # `python -m tests.house.findings_pages` writes the rest from src/quorate/node/findings.
+  # `make reference` writes the rest from src/quorate/node/findings.
   - name: quorate-findings
     rules:
       - alert: QuorateNoLeader

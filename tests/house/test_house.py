@@ -12,7 +12,6 @@ from pathlib import Path
 import click
 import msgspec
 import pytest
-from tests.house import commands_page
 
 from quorate.cli.environment import variables_of
 from quorate.cli.main import cli
@@ -132,10 +131,6 @@ def test_commands_are_documented():
 
 
 # --------------------------------------------------------------------- the client protocol
-
-
-def test_commands_page_is_up_to_date():
-    assert commands_page.PATH.read_text() == commands_page.page(), commands_page.__doc__
 
 
 def test_protocol_commands_are_documented():

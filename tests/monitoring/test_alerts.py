@@ -4,7 +4,7 @@ import json
 import re
 
 import pytest
-from tests.house.findings_pages import alert_name, current_texts
+from scripts.reference.findings import alert_name
 from tests.monitoring.promtool import DEPLOYED, check_names, needs_promtool, promtool
 
 from quorate.node.findings.catalogue import FINDINGS
@@ -129,11 +129,6 @@ def test_alerts_are_documented():
     page = (DEPLOYED.parents[1] / "docs/operate/monitoring.md").read_text()
     assert re.findall(r"^\| `(Quorate\w+)`", page, re.MULTILINE) == list(CASES)
     assert [*CASES, *map(alert_name, FINDINGS)] == ALERTS
-
-
-def test_generated_rules_and_table_are_current():
-    for path, text in current_texts().items():
-        assert path.read_text() == text, "run `python -m tests.house.findings_pages`"
 
 
 def test_released_alerts_keep_their_names():

@@ -3,5 +3,5 @@
 A node puts facts into its status. Each finding is a function of that status, defined in the module
 of its subject. `tracker` turns the results into `NodeStatus.findings`, from which the log,
 `explain`, `upgrade --check`, `/readyz`, the metrics and the web console read them. Alert rules and
-the manual's table are generated from the list: `python -m tests.house.findings_pages`.
+the manual's table are generated from the list: `make reference`.
 """

@@ -1,13 +1,14 @@
-"""Writes alert rules and docs/reference/findings.md: `python -m tests.house.findings_pages`."""
+"""The alert rules and the reference of the findings."""
 
 import json
 from pathlib import Path
 
+from scripts.reference import ROOT
+
 from quorate.node.findings.catalogue import FAMILIES, FINDINGS
 from quorate.node.findings.definition import Finding
 
-ROOT = Path(__file__).parents[2]
-NOTE = "`python -m tests.house.findings_pages` writes the rest from src/quorate/node/findings."
+NOTE = "`make reference` writes the rest from src/quorate/node/findings."
 PENDING = {"critical": "1m", "warning": "2m", "notice": "1h"}
 """How long a finding lasts before its alert fires."""
 STORED_BYTES = "quorate_snapshot_size_bytes + quorate_log_size_bytes"
@@ -92,7 +93,7 @@ def row(finding: Finding) -> str:
     return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
 
 
-def current_texts() -> dict[Path, str]:
+def pages() -> dict[Path, str]:
     """Returns each file as it should be: its own beginning, and the generated rest."""
     heading = "| name | severity | meaning | what to do | prevents |\n|---|---|---|---|---|\n"
     generated = {
@@ -112,8 +113,3 @@ def current_texts() -> dict[Path, str]:
         path: path.read_text().partition(mark)[0] + mark + rest
         for path, (mark, rest) in generated.items()
     }
-
-
-if __name__ == "__main__":
-    for path, text in current_texts().items():
-        path.write_text(text)

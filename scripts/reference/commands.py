@@ -1,6 +1,8 @@
-"""Writes docs/reference/commands.md: `python -m tests.house.commands_page`."""
+"""The reference of the commands."""
 
 from pathlib import Path
+
+from scripts.reference import REFERENCE
 
 from quorate.kv.catalogue import FAMILIES
 from quorate.kv.table.definition import Command, Family
@@ -12,10 +14,10 @@ These commands read and change the data of the cluster. They are those of Redis,
 and errors. [Client protocol](protocol.md) has the others, transactions, and what holds for all of
 them.
 
-<!-- `python -m tests.house.commands_page` writes this page from the definitions. -->
+<!-- `make reference` writes this page from the definitions. -->
 
 A cluster that began with an earlier release lacks the commands marked with a later *level* until
-you [raise its level](upgrade.md). At level 1, `SET` has no options.
+you [raise its level](../operate/upgrade.md). At level 1, `SET` has no options.
 """
 
 
@@ -32,12 +34,5 @@ def table(family: Family) -> str:
     return f"\n## {family.title}\n\n| command | what it does |\n|---|---|\n{rows}\n"
 
 
-def page() -> str:
-    """Returns the whole page."""
-    return INTRODUCTION + "".join(map(table, FAMILIES))
-
-
-PATH = Path(__file__).parents[2] / "docs/reference/commands.md"
-
-if __name__ == "__main__":
-    PATH.write_text(page(), "utf-8")
+def pages() -> dict[Path, str]:
+    return {REFERENCE / "commands.md": INTRODUCTION + "".join(map(table, FAMILIES))}

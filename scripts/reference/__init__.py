@@ -1,0 +1,25 @@
+"""Generates the manual's reference pages and the alert rules from the product's definitions.
+
+Each module here has a function `pages`, which returns texts by path. `make reference` writes them,
+and a test fails if a file differs.
+"""
+
+import importlib
+import pkgutil
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+REFERENCE = ROOT / "docs/reference"
+
+
+def generated_note(source: str) -> str:
+    """Returns the comment that tells the editor of a page where its text comes from."""
+    return f"<!-- `make reference` writes this from {source}. -->\n"
+
+
+def all_pages() -> dict[Path, str]:
+    pages = {}
+    for module in pkgutil.iter_modules(__path__):
+        if module.name != "__main__":
+            pages |= importlib.import_module(f"{__name__}.{module.name}").pages()
+    return pages
