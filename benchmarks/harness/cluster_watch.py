@@ -2,6 +2,7 @@
 
 import asyncio
 import resource
+import sys
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -102,3 +103,32 @@ class ClusterWatch:
             self._begun.setdefault(node, now)
         elif node in self._begun:
             self.snapshots[node].append(Span(self._begun.pop(node), now))
+
+
+WATCHED_SERVER = (sys.executable, str(Path(__file__).with_name("watched_server.py")))
+
+
+def is_within(moment: float, spans: list[Span]) -> bool:
+    return any(span.begin <= moment < span.end for span in spans)
+
+
+async def wait_without_snapshots(watch: ClusterWatch) -> None:
+    """Waits until no node has taken a snapshot for two seconds."""
+    quiet_since = time.perf_counter()
+    while time.perf_counter() - quiet_since < 2:
+        if not watch.is_quiet:
+            quiet_since = time.perf_counter()
+        await asyncio.sleep(0.05)
+
+
+async def wait_until_caught_up(cluster: LocalCluster, follower: NodeId, leader: NodeId) -> None:
+    """Waits until the follower has applied the entries that are committed now."""
+    goal: int | None = None
+    async with asyncio.timeout(300):
+        while True:
+            statuses = {s.id: s for s in await cluster.statuses() if s is not None}
+            if follower in statuses and leader in statuses:
+                goal = goal or statuses[leader].commit_index
+                if statuses[follower].last_applied >= goal:
+                    return
+            await asyncio.sleep(0.05)

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from pathlib import Path
 
+from benchmarks.harness.cluster_watch import wait_until_caught_up
 from benchmarks.harness.collection_data import KINDS, adding
 from benchmarks.harness.sizing_meters import TIMEOUT_S, Usage, memory_bytes, take_snapshot, usage_of
 from benchmarks.harness.write_load import Samples, key_of, send_all
-from benchmarks.snapshot import wait_until_caught_up
 
 from quorate.protocol.status import NodeStatus
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE

@@ -1,6 +1,6 @@
 """Measures what the limits of `RequestParser` cost, compared with plain hiredis.
 
-    python benchmarks/micro/resp_parser.py
+    python -m benchmarks.resp_parser
 
 The two parsers take turns in many short rounds, and the best round of each counts. So other load
 on the machine has little influence.

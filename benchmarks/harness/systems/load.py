@@ -21,7 +21,7 @@ VALUE_BYTES = 64
 WARM_UP_S = 0.05
 """Keeps the first requests of new connections out of the latencies."""
 _PERCENTILES = (0.5, 0.99, 0.999)
-_SOURCES = Path(__file__).parents[2] / "load"
+_SOURCES = Path(__file__).parents[1] / "load"
 _PROGRAM = _SOURCES.parent.parent / "build/load"
 
 

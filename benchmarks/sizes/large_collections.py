@@ -13,18 +13,19 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.harness.cluster_watch import ClusterWatch, Span, read_stalls, resident_mib
-from benchmarks.harness.collection_data import KINDS, adding, filling
-from benchmarks.harness.write_load import WriteLoad, run
-from benchmarks.snapshot import (
+from benchmarks.harness.cluster_watch import (
     WATCHED_SERVER,
+    ClusterWatch,
+    Span,
     is_within,
-    show_comparison,
-    show_stall_header,
-    show_stalls,
+    read_stalls,
+    resident_mib,
     wait_until_caught_up,
     wait_without_snapshots,
 )
+from benchmarks.harness.collection_data import KINDS, adding, filling
+from benchmarks.harness.latency_tables import show_comparison, show_stall_header, show_stalls
+from benchmarks.harness.write_load import WriteLoad, run
 
 from quorate.client.connection.ask import ask
 from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster

@@ -14,20 +14,28 @@ takes a snapshot about every `--period` seconds. Measured are:
 
 import argparse
 import asyncio
-import sys
 import tempfile
 import time
 from pathlib import Path
 
 from benchmarks.harness.cluster_watch import (
     MIB,
+    WATCHED_SERVER,
     ClusterWatch,
-    Span,
-    Stall,
+    is_within,
     read_stalls,
     resident_mib,
+    wait_until_caught_up,
+    wait_without_snapshots,
 )
-from benchmarks.harness.write_load import Sample, WriteLoad, run
+from benchmarks.harness.latency_tables import (
+    show_comparison,
+    show_latencies,
+    show_latency_header,
+    show_stall_header,
+    show_stalls,
+)
+from benchmarks.harness.write_load import WriteLoad, run
 
 from quorate.raft.configuration import NodeId
 from quorate.tools.local_cluster.cluster import LocalCluster
@@ -36,44 +44,6 @@ from quorate.tools.local_cluster.cluster_file import ClusterFile
 VALUE_BYTES = 100
 CONNECTIONS = 50
 PEAK_S = 5.0
-WATCHED_SERVER = (sys.executable, str(Path(__file__).with_name("watched_server.py")))
-
-
-def percentile(ordered: list[float], fraction: float) -> float:
-    return ordered[min(len(ordered) - 1, int(len(ordered) * fraction))]
-
-
-def show_latencies(name: str, latencies: list[float]) -> list[float]:
-    """Prints a row, and returns p50, p99 and p99.9 in milliseconds."""
-    ordered = sorted(latencies) or [0.0]
-    shown = [percentile(ordered, fraction) * 1e3 for fraction in (0.5, 0.99, 0.999)]
-    print(
-        f"  {name:30} {len(latencies):9,} {shown[0]:9.2f} {shown[1]:9.2f} {shown[2]:9.2f}"
-        f" {ordered[-1] * 1e3:9.2f}",
-        flush=True,
-    )
-    return shown
-
-
-def is_within(moment: float, spans: list[Span]) -> bool:
-    return any(span.begin <= moment < span.end for span in spans)
-
-
-def show_latency_header() -> None:
-    print(f"\n{'latency, ms':32} {'writes':>9} {'p50':>9} {'p99':>9} {'p99.9':>9} {'max':>9}")
-
-
-def show_stall_header() -> None:
-    print(f"\n{'event loops, longest ms':32} {'stall':>9} {'CPU':>9} {'gc':>9} {'>20 ms':>9}")
-
-
-def show_stalls(name: str, stalls: list[Stall]) -> None:
-    longest = max((s.seconds for s in stalls), default=0.0)
-    work = max((min(s.work, s.seconds) for s in stalls), default=0.0)
-    collecting = max((s.collecting for s in stalls), default=0.0)
-    long = sum(s.seconds > 0.02 for s in stalls)
-    milliseconds = "".join(f" {each * 1e3:9.1f}" for each in (longest, work, collecting))
-    print(f"  {name:30}{milliseconds} {long:9}", flush=True)
 
 
 class Benchmark:
@@ -139,15 +109,6 @@ class Benchmark:
         return peak / 2, max(growth / len(sample.due), 1.2 * VALUE_BYTES)
 
 
-async def wait_without_snapshots(watch: ClusterWatch) -> None:
-    """Waits until no node has taken a snapshot for two seconds."""
-    quiet_since = time.perf_counter()
-    while time.perf_counter() - quiet_since < 2:
-        if not watch.is_quiet:
-            quiet_since = time.perf_counter()
-        await asyncio.sleep(0.05)
-
-
 async def measure_snapshots(
     cluster: LocalCluster, watch: ClusterWatch, load: WriteLoad, *, rate: float, seconds: float
 ) -> None:
@@ -174,20 +135,6 @@ async def measure_snapshots(
     print("\nmemory, MiB: before, peak, ratio")
     for node, peak in watch.peak_mib.items():
         print(f"  node {node}: {before[node]:.0f}, {peak:.0f}, {peak / before[node]:.2f}")
-
-
-def show_comparison(sample: Sample, spans: list[Span], start: float) -> None:
-    """Compares the writes that were due during a snapshot of any node with the others."""
-    during: list[float] = []
-    otherwise: list[float] = []
-    for due, latency in zip(sample.due, sample.latency, strict=True):
-        if due > start + 1:
-            (during if is_within(due, spans) else otherwise).append(latency)
-    show_latency_header()
-    shown = show_latencies("during snapshots", during)
-    reference = show_latencies("otherwise", otherwise)
-    p50, p99, p999 = (a / b for a, b in zip(shown, reference, strict=True))
-    print(f"  ratio: p50 {p50:.2f}, p99 {p99:.2f}, p99.9 {p999:.2f}", flush=True)
 
 
 async def measure_catch_up(
@@ -228,19 +175,6 @@ async def measure_catch_up(
     show_stall_header()
     for node in cluster.running:
         show_stalls(f"node {node}", [s for s in read_stalls(cluster, node) if s.end > begun])
-
-
-async def wait_until_caught_up(cluster: LocalCluster, follower: NodeId, leader: NodeId) -> None:
-    """Waits until the follower has applied the entries that are committed now."""
-    goal: int | None = None
-    async with asyncio.timeout(300):
-        while True:
-            statuses = {s.id: s for s in await cluster.statuses() if s is not None}
-            if follower in statuses and leader in statuses:
-                goal = goal or statuses[leader].commit_index
-                if statuses[follower].last_applied >= goal:
-                    return
-            await asyncio.sleep(0.05)
 
 
 async def main() -> None:

@@ -20,15 +20,14 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from benchmarks.harness.cluster_watch import read_stalls
-from benchmarks.harness.write_load import WriteLoad, run
-from benchmarks.snapshot import (
-    WATCHED_SERVER,
+from benchmarks.harness.cluster_watch import WATCHED_SERVER, read_stalls
+from benchmarks.harness.latency_tables import (
     show_latencies,
     show_latency_header,
     show_stall_header,
     show_stalls,
 )
+from benchmarks.harness.write_load import WriteLoad, run
 
 from quorate.runtime.clock import wall_clock_ms
 from quorate.tools.local_cluster.cluster import LocalCluster

@@ -9,18 +9,16 @@ longer `--election-timeout-ms`.
 
 import argparse
 import asyncio
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.harness.cluster_watch import MIB, ClusterWatch, read_stalls
+from benchmarks.harness.cluster_watch import MIB, WATCHED_SERVER, ClusterWatch, read_stalls
 from benchmarks.harness.write_load import run
 
 from quorate.client.connection.ask import ask_statuses
 from quorate.tools.local_cluster.cluster import LocalCluster
 
-WATCHED_SERVER = (sys.executable, str(Path(__file__).with_name("watched_server.py")))
 STATUS_TIMEOUT_S = 10.0
 SMALL_WRITE_PERIOD_S = 0.02
 

@@ -24,11 +24,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 import hiredis
+from benchmarks.harness.cluster_watch import WATCHED_SERVER
 from benchmarks.harness.long_command_cases import GROUPS, MIB, Case, Group, Words
 from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System
-from benchmarks.snapshot import WATCHED_SERVER
 
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import NodeStatus

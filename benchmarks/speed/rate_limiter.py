@@ -9,11 +9,10 @@ Both run together and take short turns, as in `benchmarks.comparison`. 50 connec
 import argparse
 
 import redis
-from benchmarks.collection_speed import compare
-from benchmarks.comparison import started
 from benchmarks.harness.systems.load import Load
 from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.systems.quorate import Quorate
+from benchmarks.harness.turns import compare, started
 
 FIXED_WINDOW = """
 local count = redis.call('INCR', KEYS[1])

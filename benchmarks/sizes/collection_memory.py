@@ -11,9 +11,9 @@ import multiprocessing
 from collections.abc import Iterator
 
 import redis
-from benchmarks.comparison import started
 from benchmarks.harness.collection_data import KINDS, LoneMachine, filling
 from benchmarks.harness.systems.other_systems import Redis
+from benchmarks.harness.turns import started
 
 from quorate.kv.data.collection import MAX_PACKED_MEMBERS
 from quorate.server.process.memory import resident_bytes

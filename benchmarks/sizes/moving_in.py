@@ -259,7 +259,7 @@ def measure(address: str, redis_pid: int, cluster: LocalCluster, keys: int, rate
 
 
 def main() -> None:
-    built = Path(__file__).parent.parent / "build/redis/bin/redis-server"
+    built = Path(__file__).parents[2] / "build/redis/bin/redis-server"
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--writes-per-s", type=float, default=1000)

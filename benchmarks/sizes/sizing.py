@@ -15,7 +15,7 @@ import signal
 import sys
 import time
 
-from benchmarks.harness.cluster_watch import MIB, disk_mib
+from benchmarks.harness.cluster_watch import MIB, disk_mib, wait_until_caught_up
 from benchmarks.harness.collection_data import adding
 from benchmarks.harness.sizing_constants import measure_constants, new_cluster
 from benchmarks.harness.sizing_formulas import Case, typical_rows
@@ -27,7 +27,6 @@ from benchmarks.harness.sizing_meters import (
     usage_of,
 )
 from benchmarks.harness.write_load import run, send_all
-from benchmarks.snapshot import wait_until_caught_up
 
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import encode_command

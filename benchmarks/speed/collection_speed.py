@@ -7,14 +7,13 @@ members to one collection, or read the first 100 of 1,000 members of 64 bytes.
 """
 
 import argparse
-import statistics
 
 import redis
-from benchmarks.comparison import mean_ratio, started, wait_until_idle
-from benchmarks.harness.systems.load import VALUE_BYTES, Load, run_load
+from benchmarks.harness.systems.load import VALUE_BYTES, Load
 from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System
+from benchmarks.harness.turns import compare, started
 
 OPERATIONS = ("LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE")
 
@@ -24,19 +23,6 @@ def fill_ranges(system: System) -> None:
     with redis.from_url(f"redis://{system.servers[0]}") as client:
         client.rpush("listed", *members)
         client.zadd("ranked", {member: int(member) for member in members})
-
-
-def compare(systems: list[System], load: Load, *, rounds: int, seconds: float) -> str:
-    """Returns both median rates, and the mean of their ratios."""
-    rates: dict[System, list[float]] = {system: [] for system in systems}
-    for number in range(rounds):
-        for system in systems[:: -1 if number % 2 else 1]:
-            wait_until_idle(systems)
-            rates[system].append(run_load(system, load, seconds=seconds).rate)
-    ratio, _, _ = mean_ratio([ours / theirs for ours, theirs in zip(*rates.values(), strict=True)])
-    return " | ".join(
-        [*(f"{statistics.median(each):,.0f}" for each in rates.values()), f"{ratio:.2f}"]
-    )
 
 
 def main() -> None:

@@ -1,0 +1,36 @@
+"""The list of the benchmarks."""
+
+import ast
+from pathlib import Path
+
+from benchmarks import SUBJECTS
+from scripts.reference import ROOT, generated_note
+
+INTRODUCTION = """\
+# Benchmarks
+
+Run one from the root of a checkout, after `make compile`:
+
+```sh
+.venv/bin/python -m benchmarks.comparison --against HEAD~1
+```
+
+Each file begins with its options. [Performance](../docs/reference/performance.md) has the results,
+and `harness/` what the programs share: the load generator, the other systems, paired turns.
+
+"""
+
+
+def row(program: Path) -> str:
+    summary = (ast.get_docstring(ast.parse(program.read_bytes())) or "").partition("\n")[0]
+    return f"| [`{program.stem}`]({program.parent.name}/{program.name}) | {summary} |\n"
+
+
+def pages() -> dict[Path, str]:
+    folder = ROOT / "benchmarks"
+    tables = "".join(
+        f"\n## {title}\n\n| name | what it does |\n|---|---|\n"
+        + "".join(map(row, sorted((folder / subject).glob("*.py"))))
+        for subject, title in SUBJECTS.items()
+    )
+    return {folder / "README.md": INTRODUCTION + generated_note("their docstrings") + tables}
