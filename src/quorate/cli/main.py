@@ -1,9 +1,11 @@
 """The `quorate` command: finds the subcommand, and turns its failure into one line and a status."""
 
+import gc
 import importlib
 import keyword
 import os
 import sys
+from collections.abc import Sequence
 from typing import NoReturn
 
 import click
@@ -104,15 +106,31 @@ def cli(ctx: click.Context) -> None:
 
 
 def main(context_object: object = None) -> NoReturn:
-    """Runs the command line and ends the process.
+    """Sets the process up, runs its command line, and ends it.
 
     Args:
-        context_object: the object of click's context; `serve` expects a server's surroundings.
+        context_object: the object of click's context; `serve` expects a `ServerEnvironment`.
     """
+    arguments = sys.argv[1:]
     prepare_streams()
-    anticipate_log_format(sys.argv[1:], os.environ)
+    anticipate_log_format(arguments, os.environ)
+    if arguments and arguments[0] in _COMMANDS:
+        _import_without_collection(_COMMANDS[arguments[0]])
+    sys.exit(run(arguments, context_object))
+
+
+def _import_without_collection(module: str) -> None:
+    """Modules are never garbage, so the collector skips them: now, later, and at the exit."""
+    gc.disable()
+    importlib.import_module(module)
+    gc.freeze()
+    gc.enable()
+
+
+def run(arguments: Sequence[str], context_object: object = None) -> int:
+    """Runs a command line, and returns its exit status."""
     if not __debug__:
-        _fail(
+        return _fail(
             "Python runs with assertions off, but they protect the data: remove the option -O and "
             "the environment variable PYTHONOPTIMIZE",
             ExitStatus.FAILED,
@@ -120,23 +138,22 @@ def main(context_object: object = None) -> NoReturn:
     for warning in unknown_variables(os.environ):
         print(f"quorate: warning: {warning}", file=sys.stderr)
     try:
-        status = cli.main(prog_name="quorate", standalone_mode=False, obj=context_object)
+        return cli.main(arguments, "quorate", standalone_mode=False, obj=context_object) or 0
     except click.Abort:
-        _fail("interrupted", ExitStatus.INTERRUPTED)
+        return _fail("interrupted", ExitStatus.INTERRUPTED)
     except click.UsageError as error:
-        _fail(f"{error.format_message()}{_origin(error)}{_hint(error)}", error.exit_code)
+        return _fail(f"{error.format_message()}{_origin(error)}{_hint(error)}", error.exit_code)
     except CommandFailure as error:
-        _fail(str(error), error.status)
+        return _fail(str(error), error.status)
     except OSError as error:  # output cannot be written; click itself handles a closed pipe
         place = "" if error.filename is None else f"{error.filename}: "
-        _fail(f"{place}{explained(error)}", ExitStatus.FAILED)
-    sys.exit(status)
+        return _fail(f"{place}{explained(error)}", ExitStatus.FAILED)
 
 
-def _fail(message: str, status: int) -> NoReturn:
+def _fail(message: str, status: int) -> int:
     one_line = " ".join(message.splitlines())
     print(f"quorate: error: {one_line}", file=sys.stderr)
-    sys.exit(status)
+    return status
 
 
 def _origin(error: click.UsageError) -> str:
