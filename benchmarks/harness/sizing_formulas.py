@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from quorate.kv.work import WORK_LEVEL
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
+from quorate.protocol.levels import Since
 
 MIB = 2**20
 BLOCK_BYTES = 4096
@@ -108,7 +108,7 @@ def memory_rows() -> list[str]:
     for mib in (160, 256, 512, 1024, 2048, 4096, 16_384):
         plan = MemoryPlan(mib * MIB)
         settings = plan.fit(NodeSettings())
-        limits = settings.limits.at_level(WORK_LEVEL)
+        limits = settings.limits.at_level(Since.FITTED_MEMORY)
         sizes = (
             plan.max_memory,
             min(plan.log_bytes, settings.snapshots.max_raft_state),

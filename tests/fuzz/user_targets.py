@@ -15,11 +15,12 @@ from tests.node.cluster import SECOND, Cluster
 from quorate.codec import crc32c
 from quorate.codec.errors import DecodeError
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
-from quorate.kv.acl.users import FIRST_USERS, USERS_LEVEL, hash_password
+from quorate.kv.acl.users import FIRST_USERS, hash_password
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import LoggedCommand, Transaction, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import READ_ALL, WRITE
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.storage.users_file import FILE_NAME, load_users, save_users
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
@@ -85,11 +86,11 @@ def user_changes(data: bytes) -> None:
     """Any entry has a reply, changes no user if it fails, and leaves a state for a snapshot."""
     choices, machine, copy = Choices(data), KeyValueMachine(), KeyValueMachine()
     for index in range(1, 9):
-        machine.enter(index=index, date_ms=0, level=USERS_LEVEL)
+        machine.enter(index=index, date_ms=0, level=Since.USERS)
         before, write = machine.users, encode_request(_some_write(choices))
         reply = decode_reply(machine.apply(choices.edited(write) if choices.below(3) else write))
         assert machine.users is before or not isinstance(reply, ErrorReply)
-    copy.enter(index=8, date_ms=0, level=USERS_LEVEL)
+    copy.enter(index=8, date_ms=0, level=Since.USERS)
     for section in filter(None, machine.snapshot()):
         copy.restore(section)
     assert copy.digest() == machine.digest()

@@ -18,6 +18,7 @@ from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
 from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents, decode_piece, encode_piece
 from quorate.codec.origin import NO_ORIGIN, Origin
+from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry
 from quorate.replica.replicated_state import decode_section
 from quorate.storage.disk import Readable
@@ -171,7 +172,7 @@ class Archive:
             for _ in sections:
                 pass
         offset_ms = head.calendar.offset_ms
-        if head.level == 1:
+        if head.level < Since.DATES:
             offset_ms = nearest_offset_ms(clock_offsets, head.last_applied_term)
         snapshot = ArchivedSnapshot(head.last_applied, head.time_ms + offset_ms, writer, file.size)
         self._store.put(self._folder + snapshot.name, file)

@@ -13,6 +13,7 @@ from quorate.archive.errors import NoSuchPointInTimeError, reading
 from quorate.archive.names import format_date
 from quorate.archive.replay import Position
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.calendar import Calendar
 from quorate.replica.records import SectionHead
@@ -130,7 +131,7 @@ class DateSearch:
 
     def _add(self, after: _Point) -> None:
         self.index = after.index
-        if self._level == 1:
+        if self._level < Since.DATES:
             return
         before, self._last = self._last, after
         if after.clock_offset_ms is not None:

@@ -10,6 +10,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.kv.lua.self_check import LuaDiffersError, check_lua
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replicated_state import ReplicatedState, check_level, decode_level
@@ -75,7 +76,7 @@ class Replay:
                 replay.state.restore(section)
         if not replay.state.is_restored:
             raise DamageError(f"{location} is damaged: the state in it ends too early")
-        replay.date_ms = date_ms if replay.state.level == 1 else replay.state.date_ms
+        replay.date_ms = date_ms if replay.state.level < Since.DATES else replay.state.date_ms
         return replay
 
     @property

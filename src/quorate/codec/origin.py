@@ -14,8 +14,6 @@ import msgspec
 from quorate.protocol.predecessor import Name, Predecessor
 from quorate.raft.configuration import MAX_MEMBERS, NodeId
 
-IDENTITY_LEVEL = 7
-"""From this level on, each cluster has an identity."""
 MAX_PREDECESSORS = 8
 """Older ones are forgotten."""
 

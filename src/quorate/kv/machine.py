@@ -11,9 +11,8 @@ import msgspec
 
 from quorate.kv import transaction_budget, transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
-from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, USERS_LEVEL, Users
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
@@ -41,8 +40,9 @@ from quorate.kv.formats.entries import (
 from quorate.kv.query import Figures, Query
 from quorate.kv.table.access import categories_of
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
-from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS, WORK_LEVEL
+from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.slices import pause_point
 
@@ -94,7 +94,7 @@ class KeyValueMachine:
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
         """Begins with the next entry of the log; see `LeveledMachine`."""
         self._note_figures()
-        if level > 1:
+        if level >= Since.LOGGED_COMMANDS:
             if level != self._level:
                 self._level = self._context.level = level
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
@@ -122,7 +122,7 @@ class KeyValueMachine:
     @property
     def stored_reply_bytes(self) -> int | None:
         """See `LeveledMachine`. The longest reply fits, also after others had to go."""
-        return None if self._level < WORK_LEVEL else self._keyspace.max_reply_bytes // 4 * 5
+        return None if self._level < Since.WORK_CEILING else self._keyspace.max_reply_bytes // 4 * 5
 
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply. Never raises.
@@ -146,7 +146,7 @@ class KeyValueMachine:
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
             keyspace.databases[0].set(decoded.key, decoded.value)
-            if self._level >= WORK_LEVEL:
+            if self._level >= Since.WORK_CEILING:
                 self._count_steps(COMMAND_STEPS + len(command) // COPIED_PER_STEP)
             elif keyspace.max_memory:
                 self._position += 1  # the random numbers of levels 5 and 6 depend on it
@@ -158,7 +158,7 @@ class KeyValueMachine:
             reply = self._apply(decoded, len(command))
         except CommandError as error:
             reply = encode_reply(ErrorReply(error.code, error.text))
-        if self._level >= WORK_LEVEL:
+        if self._level >= Since.WORK_CEILING:
             self._context.steps += len(reply) // COPIED_PER_STEP
         self._count_steps(self._context.steps)
         return reply
@@ -183,7 +183,7 @@ class KeyValueMachine:
 
     def _needs_no_checks(self, write: FirstWrite, size: int) -> bool:
         """Whether a write of level 1 can reach no limit on work or memory; if so, counts it."""
-        if self._level < WORK_LEVEL:
+        if self._level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or isinstance(write, level1.Append) or self._keyspace.is_full:
             return False
@@ -191,7 +191,7 @@ class KeyValueMachine:
         return True
 
     def _change_users(self, change: UserChange) -> bytes:
-        if self._level < USERS_LEVEL:
+        if self._level < Since.USERS:
             return level1.MALFORMED
         users, reply = apply_change(self.users, change)
         if users != self.users:
@@ -199,7 +199,9 @@ class KeyValueMachine:
         return encode_reply(reply)
 
     def _change_setting(self, change: ChosenSetting) -> bytes:
-        if self._level < (COLLECTIONS_LEVEL if isinstance(change, SetMaxMemory) else WORK_LEVEL):
+        if self._level < (
+            Since.COLLECTIONS if isinstance(change, SetMaxMemory) else Since.WORK_CEILING
+        ):
             return level1.MALFORMED
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
         if isinstance(change, SetMaxWork):
@@ -208,13 +210,13 @@ class KeyValueMachine:
             self._keyspace.compare_period_s = change.period_s
         else:
             self._keyspace.max_memory = change.size
-            self._keyspace.is_max_memory_chosen = self._level >= WORK_LEVEL
+            self._keyspace.is_max_memory_chosen = self._level >= Since.WORK_CEILING
             self._keyspace.is_max_memory_proposed = False
         return OK_REPLY
 
     def _take_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
         keyspace = self._keyspace
-        if self._level < WORK_LEVEL:
+        if self._level < Since.WORK_CEILING:
             return level1.MALFORMED
         is_of_earlier_level = keyspace.max_memory > 0 and not keyspace.is_max_memory_proposed
         if keyspace.is_max_memory_chosen or is_of_earlier_level:
@@ -229,7 +231,7 @@ class KeyValueMachine:
         self._trusts_anonymous = ANONYMOUS in self._unrestricted
 
     def _must_check(self, user: str) -> bool:
-        return user not in self._unrestricted and self._level >= USERS_LEVEL
+        return user not in self._unrestricted and self._level >= Since.USERS
 
     def _begin(self, database: int) -> Context:
         """Prepares the execution of the next command in the present entry."""
@@ -248,7 +250,7 @@ class KeyValueMachine:
             commands = transactions.commands_of(calls, self._level)
         except msgspec.DecodeError:
             return level1.MALFORMED
-        if commands is None or self._level == 1:
+        if commands is None or self._level < Since.TRANSACTIONS:
             return level1.MALFORMED
         if any(each.database >= DATABASES for each in watched):
             return level1.MALFORMED
@@ -259,11 +261,11 @@ class KeyValueMachine:
             self._context.check_permission = sender.check
         if keyspace.is_full and any(command.may_add_data for command in commands):
             raise out_of_memory()
-        if self._level >= WORK_LEVEL:
+        if self._level >= Since.WORK_CEILING:
             self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
         if watched and transactions.is_outdated(watched, keyspace):
             return encode_reply(NULL_ARRAY)
-        if self._level < WORK_LEVEL:
+        if self._level < Since.WORK_CEILING:
             return encode_reply(self._execute_each(calls))
         has_scripts = any(command.is_scripting for command in commands)
         return encode_reply(self._execute_all(calls, has_scripts=has_scripts), cuts_arrays=True)
@@ -307,7 +309,7 @@ class KeyValueMachine:
     def _execute(self, request: LoggedCommand, size: int) -> bytes:
         arguments, keyspace = request.arguments, self._keyspace
         command = COMMANDS.get(arguments[0]) if arguments else None
-        if command is None or command.level > self._level or self._level == 1:
+        if command is None or command.level > self._level or self._level < Since.LOGGED_COMMANDS:
             return level1.MALFORMED
         try:
             context = self._begin(request.database)
@@ -319,11 +321,13 @@ class KeyValueMachine:
             check(command, arguments)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
-        counts_all_work = self._level >= WORK_LEVEL
+        counts_all_work = self._level >= Since.WORK_CEILING
         if counts_all_work:
-            context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
+            context.spend_always(
+                COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP
+            )
             context.max_reply_bytes = keyspace.max_reply_bytes
-        elif command.level >= COLLECTIONS_LEVEL:
+        elif command.counts_own_work:
             context.max_reply_bytes = LARGEST_VALUE_BYTES
         reply = command.execute_in_entry(context, arguments)
         while len(arguments) > _WORDS_FREED_AT_ONCE:
@@ -336,7 +340,7 @@ class KeyValueMachine:
     def _count_steps(self, steps: int) -> None:
         """Adds the work of the last command or transaction to that of its entry."""
         self.entry_steps += steps
-        self.is_entry_spent = self.entry_steps >= ENTRY_STEPS and self._level >= COLLECTIONS_LEVEL
+        self.is_entry_spent = self.entry_steps >= ENTRY_STEPS and self._level >= Since.COLLECTIONS
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""
@@ -353,11 +357,13 @@ class KeyValueMachine:
         try:
             if user is not None and self._must_check(user):
                 self.users.find(user).check(query.command, query.arguments)
-            context.spend_from_level_7(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
+            context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
             reply = query.command.execute(context, query.arguments)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
-        if type(reply) is bytes and self._level >= WORK_LEVEL:  # arrays are paid by their commands
+        if (
+            type(reply) is bytes and self._level >= Since.WORK_CEILING
+        ):  # arrays are paid by their commands
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
@@ -403,9 +409,11 @@ class KeyValueMachine:
 
     def snapshot(self) -> Iterator[bytes]:
         """Returns the whole present state in sections, while the machine goes on."""
-        if self._level == 1:
+        if self._level < Since.LOGGED_COMMANDS:
             return level1.snapshot(self._keyspace)
-        return sections.snapshot(self._keyspace, self.users, cuts_strings=self._level >= WORK_LEVEL)
+        return sections.snapshot(
+            self._keyspace, self.users, cuts_strings=self._level >= Since.WORK_CEILING
+        )
 
     def restore(self, section: bytes) -> None:
         """Adds one section of a snapshot to a new machine; `enter` has told the level.
@@ -413,7 +421,7 @@ class KeyValueMachine:
         Raises:
             MalformedError: the bytes are not a section. Nothing was added.
         """
-        if self._level == 1:
+        if self._level < Since.LOGGED_COMMANDS:
             level1.restore(section, self._keyspace)
         elif (users := sections.restore(section, self._keyspace)) is not None:
             self._set_users(users)
@@ -430,6 +438,6 @@ class KeyValueMachine:
 
     def digest(self) -> bytes:
         """Returns a checksum of the whole state. Equal machines have equal checksums."""
-        if self._level == 1:
+        if self._level < Since.LOGGED_COMMANDS:
             return level1.digest(self._keyspace)
         return sections.digest(self._keyspace, self.users)

@@ -2,11 +2,11 @@
 
 from quorate.kv.commands.inspection import MAX_SAMPLES, inspected_members
 from quorate.kv.commands.strings.lcs import lcs_work
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
 
@@ -53,7 +53,7 @@ def execute(context: Context, command: Command, arguments: list[bytes], budget: 
             context.check_reply(_length(context, key))
         reply = command.execute_in_entry(context, arguments)
         size = reply_bytes(reply)
-        if not (command.is_write and command.level >= COLLECTIONS_LEVEL):  # these check before
+        if not (command.is_write and command.counts_own_work):  # these check before
             context.check_reply(size)
     except CommandError as error:
         return ErrorReply(error.code, error.text)
@@ -72,7 +72,9 @@ def _work(context: Context, command: Command, arguments: list[bytes]) -> int:
     if command.group == "bitmap":
         length = _length(context, *command.syntax.keys_of(arguments))
         # Level 2 counts only the strings, and never changes.
-        return length if command.level == 2 else length + _WORK_PER_KEY * len(arguments)
+        return (
+            length if command.level < Since.BITFIELDS else length + _WORK_PER_KEY * len(arguments)
+        )
     match arguments[0]:
         case b"KEYS":
             return _WORK_PER_KEY * len(context.database)
@@ -85,7 +87,7 @@ def _work(context: Context, command: Command, arguments: list[bytes]) -> int:
             return lcs_work(_length(context, arguments[1]), _length(context, arguments[2]))
         case b"MEMORY":
             return _WORK_PER_KEY * MAX_SAMPLES if len(arguments) > 3 else 0  # with SAMPLES
-        case b"OBJECT" if context.level >= COLLECTIONS_LEVEL and len(arguments) == 3:
+        case b"OBJECT" if context.level >= Since.COLLECTIONS and len(arguments) == 3:
             return _WORK_PER_MEMBER * inspected_members(context.database.get(arguments[2]))
         case b"SCAN" | b"RANDOMKEY":
             return _WORK_PER_KEY * _SCANNED_KEYS

@@ -85,7 +85,7 @@ class Execution:
             CommandError: the transaction has to be undone.
         """
         command = TRANSACTED[arguments[0]]
-        context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
+        context.spend_always(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
         context.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
         try:
             reply = self._run(context, command, arguments)
@@ -106,7 +106,7 @@ class Execution:
         if reply is OK or reply is None or type(reply) is int:
             return reply
         size = reply_bytes(reply, counts_all=True)
-        context.spend(size // COPIED_PER_STEP)
+        context.spend_always(size // COPIED_PER_STEP)
         if not command.is_write:  # writes check before they change anything
             context.check_reply(size)
         self._reply_bytes += size
@@ -115,7 +115,7 @@ class Execution:
     def _count_failure(self, context: Context, error: CommandError) -> ErrorReply:
         reply = ErrorReply(error.code, error.text)
         size = reply_bytes(reply, counts_all=True)
-        context.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
+        context.spend_always(_FAILURE_STEPS + size // COPIED_PER_STEP)
         self._reply_bytes += size
         if reply != self._last_error:  # equal ones share their memory
             self._last_error = reply

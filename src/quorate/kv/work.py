@@ -8,8 +8,7 @@ ceiling, which belongs to the cluster, holds for a command, a script or a transa
 from typing import Final
 
 from quorate.kv.errors import TooMuchWorkError
-
-WORK_LEVEL: Final = 7
+from quorate.protocol.levels import Since
 
 STEPS_PER_MS: Final = 10_000
 DEFAULT_MAX_WORK_MS: Final = 2_000
@@ -32,7 +31,7 @@ TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
 
 def too_much_work(level: int, max_work_ms: int) -> TooMuchWorkError:
     """Returns the error for a command that would pass the ceiling."""
-    if level < WORK_LEVEL:
+    if level < Since.WORK_CEILING:
         return TooMuchWorkError(
             "too many members for one command or transaction: take them in parts, by ranges "
             "or with HSCAN, SSCAN or ZSCAN"

@@ -19,6 +19,7 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.table.definition import Command
+from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
 FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
@@ -46,7 +47,12 @@ def is_set_with_options(arguments: list[bytes]) -> bool:
 
 def encode_write(command: Command, arguments: list[bytes], database: int, user: str) -> bytes:
     """Encodes a call of a command, by the user with this id."""
-    if command.level > 1 or database > 0 or user or is_set_with_options(arguments):
+    if (
+        command.level >= Since.LOGGED_COMMANDS
+        or database > 0
+        or user
+        or is_set_with_options(arguments)
+    ):
         return encode_request(LoggedCommand(database, user, arguments))
     # The same bytes at every level: a client may repeat a write after the level was raised, and its
     # session knows the write by them.

@@ -8,14 +8,7 @@ until it has the present users, as for a read. Requests that need the cluster an
 any command, and fail without a majority. All others wait briefly, and then the known users decide.
 """
 
-from quorate.kv.acl.users import (
-    ANONYMOUS,
-    FIRST_USERS,
-    USERS_LEVEL,
-    DeniedError,
-    NoLoginError,
-    User,
-)
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Command
 from quorate.node.auth.logins import Logins, credentials_of
@@ -29,6 +22,7 @@ from quorate.node.parsing.batches import calls_of, find_batched
 from quorate.node.parsing.cluster_settings import sets_cluster_setting
 from quorate.node.parsing.parser import COMMANDS, Arguments, Parser
 from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.protocol.levels import Since
 from quorate.raft.server_state import ServerState
 
 BRIEF_WAIT_US = 300_000
@@ -114,7 +108,7 @@ class Authorizer:
     ) -> bool:
         state, name = connection.state, command.permission(arguments)[0]
         auth = connection.auth
-        has_users = self._parser.level >= USERS_LEVEL
+        has_users = self._parser.level >= Since.USERS
         is_present = has_users and connection.has_present_users
         if is_present:
             self._logins.review(state, is_confirmed=True)
@@ -191,7 +185,7 @@ class Authorizer:
         if (
             connection.has_present_users
             or self.refusal is not None
-            or self._parser.level < USERS_LEVEL
+            or self._parser.level < Since.USERS
         ):
             return False
         auth = connection.auth

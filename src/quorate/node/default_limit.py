@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
 from quorate.kv.query import Figures
-from quorate.kv.work import WORK_LEVEL
 from quorate.node.cluster.levels import has_writes
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.gateway import Gateway
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
+from quorate.protocol.levels import Since
 from quorate.raft.configuration import NodeId
 from quorate.raft.server_state import ServerState
 from quorate.storage.identity import Identity
@@ -97,7 +97,7 @@ class DefaultLimit:
     def _decide(self, last_applied: int) -> None:
         if self._is_restored and last_applied < self._index_at_start:
             return  # its level and the size of its data are not known yet
-        if self._gateway.level < WORK_LEVEL:
+        if self._gateway.level < Since.FITTED_MEMORY:
             self._is_restored = False  # if it gets that level, it is an upgraded cluster
             return
         self._has_decided = True

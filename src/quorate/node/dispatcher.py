@@ -32,6 +32,7 @@ from quorate.node.parsing.parser import COMMANDS, Parser, find_command
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving.shedding import LOADING, Shedding
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import OK, encode_error, encode_reply
@@ -321,7 +322,7 @@ class Dispatcher:
     def _watch(self, arguments: list[bytes], state: ConnectionState, size: int) -> Request | None:
         """Returns the read of a `WATCH`; None if it is refused. `size` includes earlier ones."""
         level, transactions = self._parser.level, state.transactions
-        if level == 1 or transactions.queue is not None:
+        if level < Since.TRANSACTIONS or transactions.queue is not None:
             return None
         try:
             self._parser.check_watched(size + WATCHED_BYTES * (len(arguments) - 1))

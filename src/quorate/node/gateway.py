@@ -8,7 +8,6 @@ from collections import OrderedDict, deque
 from itertools import count
 
 from quorate.kv.query import Query
-from quorate.kv.work import WORK_LEVEL
 from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch
 from quorate.node.authorizer import Authorizer
@@ -28,6 +27,7 @@ from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.read_queue import ReadQueue
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
@@ -153,14 +153,14 @@ class Gateway:
     def level(self, level: int) -> None:
         if level != self._parser.level:
             self._parser.set_level(level)
-            self._pending.extends_deadlines = level > 1
+            self._pending.extends_deadlines = level >= Since.LARGE_VALUES
             for connection in self._connections.values():
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
 
     def fit_limits(self, level: int) -> None:
         """Takes the limits of the cluster's known level. `self.level` is a guess at the start."""
-        if self._limits.fitted is not None and level >= WORK_LEVEL:
+        if self._limits.fitted is not None and level >= Since.FITTED_MEMORY:
             self._limits = self._limits.at_level(level)
             self._memory.set_limits(self._limits)
             self._parser.set_limits(self._limits)

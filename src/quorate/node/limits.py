@@ -2,7 +2,7 @@
 
 import msgspec
 
-from quorate.kv.work import WORK_LEVEL
+from quorate.protocol.levels import Since
 from quorate.raft.settings import convert_numbers
 from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
@@ -84,7 +84,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     def at_level(self, level: int) -> "NodeLimits":
         """Returns the limits in force. An upgrade alone must not refuse what worked before it."""
-        if self.fitted is None or level < WORK_LEVEL:
+        if self.fitted is None or level < Since.FITTED_MEMORY:
             return self
         # The limit on open files is applied later than that on memory.
         connections = min(self.max_connections, self.fitted.max_connections)

@@ -8,12 +8,9 @@ A correction changes only the difference between them. So it shifts all deadline
 touching one: times to live stay, an expired key stays expired, and a snapshot under way stays true.
 """
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from quorate.raft.entry import Entry
-
-CORRECTION_LEVEL: Final = 7
-"""From this level on the date can be corrected."""
 
 
 class Calendar(NamedTuple):

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Generic
 
 from quorate.codec.batch import Operation, operation_bytes
+from quorate.protocol.levels import Since
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
@@ -106,7 +107,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._portion: tuple[Entry, ...] = ()  # being applied
         self._has_caught_up = False
         self._restore_from: SnapshotMetadata | None = None
-        self._keys_may_expire = self._in_use.state.latest_level > 1
+        self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._next_deadline_ms: int | None = None  # as of the last `take_reports`
         self._next_expiry_at = 0
         self._last_index_at_expiry = 0
@@ -158,7 +159,7 @@ class Replica(Generic[QueryT, ResultT]):
         """
         size = operation_bytes(operation)
         earlier = self.state.earlier_result(operation) if size >= REPEATED_HERE_BYTES else None
-        if size > LEVEL_1_BYTES and self.state.level == 1:
+        if size > LEVEL_1_BYTES and self.state.level < Since.LARGE_VALUES:
             self._submissions.refuse(ticket)
         elif earlier is None:
             self._submissions.add(ticket, operation)

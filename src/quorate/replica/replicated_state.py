@@ -14,8 +14,9 @@ import msgspec
 
 from quorate.codec.batch import Operation, OperationResult, Submission, decode_batch
 from quorate.codec.errors import DecodeError
+from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind, decode_date
-from quorate.replica.calendar import CORRECTION_LEVEL, Calendar
+from quorate.replica.calendar import Calendar
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.sessions import SessionTable
@@ -25,7 +26,6 @@ from quorate.wire.announcement import LEVELS, describe_rules
 QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
 
-_OLDEST_WRITES_LEVEL = 5
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
@@ -51,9 +51,9 @@ def calendar_after(calendar: Calendar, entry: Entry, level: int) -> Calendar:
     """Returns the calendar from the next entry on; `level` is in force before that entry."""
     if entry.kind == EntryKind.LEVEL:
         return calendar.caught_up(entry, decode_level(entry.data).date_ms)
-    if entry.kind == EntryKind.NO_OP and level > 1:
+    if entry.kind == EntryKind.NO_OP and level >= Since.DATES:
         return calendar.caught_up(entry, decode_date(entry.data))
-    if entry.kind == EntryKind.DATE and level >= CORRECTION_LEVEL:
+    if entry.kind == EntryKind.DATE and level >= Since.DATE_CORRECTION:
         return calendar.corrected(entry, decode_date(entry.data))
     return calendar
 
@@ -316,26 +316,26 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         if self._leveled is not None:
             date_ms = self._time_ms + self.calendar.stored_offset_ms
             self._leveled.enter(index=index, date_ms=date_ms, level=self._level)
-            if self._level > 1:
+            if self._level >= Since.STORED_REPLY_LIMIT:
                 self._sessions.limit_replies(self._leveled.dropped_reply)
-            if self._level >= _OLDEST_WRITES_LEVEL:
+            if self._level >= Since.OLDEST_WRITES:
                 self._sessions.admit_oldest_writes()
 
     def set_time(self, time_ms: int) -> None:
         """Takes in the present cluster time, for reads that tell the time."""
-        if self._level > 1 and self._leveled is not None:
+        if self._level >= Since.DATES and self._leveled is not None:
             self._leveled.set_date(max(time_ms, self._time_ms) + self.calendar.stored_offset_ms)
 
     def date_of(self, entry: Entry) -> int | None:
         """Returns the `date_ms` that the next entry would give; None at level 1, which has none."""
-        if self._level == 1 and entry.kind != EntryKind.LEVEL:
+        if self._level < Since.DATES and entry.kind != EntryKind.LEVEL:
             return None
         return entry.time_ms + calendar_after(self.calendar, entry, self._level).offset_ms
 
     @property
     def next_deadline_ms(self) -> int | None:
         """The cluster time at which the machine needs an entry; None if it needs none."""
-        if self._level == 1 or self._leveled is None:
+        if self._level < Since.DATES or self._leveled is None:
             return None
         date_ms = self._leveled.next_deadline_ms
         return None if date_ms is None else date_ms - self.calendar.stored_offset_ms
@@ -344,7 +344,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def _head(self) -> tuple[int, ...]:
         """The fields of a `SectionHead` that are stored."""
         head = (self._last_applied, self._last_applied_term, self._time_ms)
-        if self._level == 1:
+        if self._level < Since.DATES:
             return head
         if self.calendar.corrected_index:
             offset_ms, *correction = self.calendar

@@ -21,11 +21,11 @@ from quorate.client.connection.ask import AccessRefusedError
 from quorate.codec import crc32c
 from quorate.compilation import BUILD, advice_on_speed
 from quorate.kv.lua.self_check import check_lua
-from quorate.kv.work import WORK_LEVEL
 from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachable_reason
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
+from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
@@ -343,7 +343,9 @@ async def _run(
     log_writer.start(driver.written)
     snapshot_worker.start(driver)
     links.start(driver)
-    spools = SpoolSpace(config.data_dir, config.settings.limits.at_level(WORK_LEVEL), stop.fail)
+    spools = SpoolSpace(
+        config.data_dir, config.settings.limits.at_level(Since.FITTED_MEMORY), stop.fail
+    )
     limit_garbage_collection()
     if config.settings.levels.highest > 1:
         reuse_memory_of_large_values(config.memory.size)

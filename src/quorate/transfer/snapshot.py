@@ -20,6 +20,7 @@ from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.formats import level1
 from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
+from quorate.protocol.levels import Since
 from quorate.replica.records import StateSection
 from quorate.transfer.records import (
     Field,
@@ -90,7 +91,7 @@ def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
         if state.head.level > LEVELS.highest:
             raise _unreadable(f"it has level {state.head.level}")
         for section in state.machine:
-            if state.head.level == 1:
+            if state.head.level < Since.LOGGED_COMMANDS:
                 yield from _level1_items(section)
             else:
                 yield from _section_items(section, state.head.date_shift_ms)

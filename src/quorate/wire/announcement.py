@@ -1,8 +1,7 @@
 """What this release announces to other servers, so that old and new releases work together.
 
-- A *level* is a number that stands for everything that an entry of the log can mean. Servers of one
-  cluster keep equal states only if each knows the level in force. So every change of what an entry
-  does is a new level, and servers without a common level refuse each other.
+- Its *levels* are the feature levels that it knows (`protocol.levels`). Servers without a common
+  level refuse each other.
 - A *draft* is a level that is not released yet. Its rules may still change, so it has a number that
   rises with each change. Two drafts of one level count as two different levels.
 - A *feature* is the name of an extension of the protocol between servers: another kind of frame or

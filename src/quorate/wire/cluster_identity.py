@@ -4,14 +4,13 @@ import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
 from quorate.codec.origin import Origin
+from quorate.protocol.levels import Since
 from quorate.protocol.predecessor import Predecessor
 from quorate.protocol.replies import Reply
 
 IDENTITY_COMMAND = b"QUORATE.IDENTITY"
 CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")
 """Each is for nodes that refuse the one before. Those of earlier releases tell only the name."""
-_IDENTITY_LEVEL = 7
-"""No node of a release without identities takes part in a cluster of this level."""
 _SHOWN_DIGITS = 8
 
 
@@ -66,7 +65,9 @@ class _Status(msgspec.Struct):
 
 def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: bool) -> Reply:
     """Returns the reply of a node that has data."""
-    is_always_known = bool(origin.founders) and not origin.predecessors and level >= _IDENTITY_LEVEL
+    is_always_known = (
+        bool(origin.founders) and not origin.predecessors and level >= Since.CLUSTER_IDENTITY
+    )
     predecessors = tuple((each.cluster_id, each.identity) for each in origin.predecessors)
     return (cluster_id, origin.identity, int(is_always_known), int(has_leader), predecessors)
 

@@ -10,7 +10,8 @@ from typing import Annotated
 import msgspec
 
 from quorate.codec.errors import DecodeError
-from quorate.codec.origin import IDENTITY_LEVEL, NO_ORIGIN, Origin
+from quorate.codec.origin import NO_ORIGIN, Origin
+from quorate.protocol.levels import Since
 from quorate.raft.configuration import MAX_NODE_ID, Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, describe_rules
@@ -192,7 +193,7 @@ def _is_of_other_founding(
         return theirs.origin.identity != origin.identity
     # Data without an identity are older than a cluster that was founded with one, unless a node of
     # an earlier release has got them there. Such nodes may join a cluster made from old data.
-    if not origin.founders or (origin.predecessors and mine.levels.lowest < IDENTITY_LEVEL):
+    if not origin.founders or (origin.predecessors and mine.levels.lowest < Since.CLUSTER_IDENTITY):
         return False
     member = membership.configuration.member(theirs.sender)
     known = (remembered_data_id, None if member is None else member.data_id)

@@ -21,6 +21,7 @@ from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
 from quorate.cli.common.progress_line import ProgressLine
 from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.protocol.levels import Since
 from quorate.replica.failures import ApplyError
 from quorate.runtime.background import map_ahead
 from quorate.runtime.clock import wall_clock_ms
@@ -158,7 +159,7 @@ def replay_source(source: Source, moment: PointInTime | None) -> Replay:
         understood = describe_date(moment.date_ms)
         raise NoSuchPointInTimeError(f"{error}. The moment was read as {understood}") from error
     show_point_in_time(moment, replay.remarks)
-    if replay.date_ms is not None and replay.state.level > 1:
+    if replay.date_ms is not None and replay.state.level >= Since.DATES:
         warn_of_future_date(replay.date_ms)
     return replay
 
@@ -200,7 +201,7 @@ def _replay(source: Source, moment: PointInTime | None) -> Replay:
         return replay
     with showing_progress(source):
         replay = replay_to_point_in_time(source, moment or LATEST, clock_ms=wall_clock_ms())
-    if moment is not None and moment.date_ms is not None and replay.state.level == 1:
+    if moment is not None and moment.date_ms is not None and replay.state.level < Since.DATES:
         click.echo(
             "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "
             "around an outage, the moment can be wrong by its length",

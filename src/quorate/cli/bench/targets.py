@@ -11,9 +11,8 @@ from quorate.cli.bench.plan import Plan
 from quorate.cli.common.formatting import format_bytes
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import ask
+from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
-
-_EXPIRY_LEVEL = 2
 
 
 class Targets(NamedTuple):
@@ -51,7 +50,7 @@ async def find_targets(servers: Sequence[str], access: Access, plan: Plan) -> Ta
 
 async def check_room(targets: Targets, access: Access, plan: Plan) -> None:
     """Raises `CommandFailure` if the keys cannot expire, or may cause `OOM` for other clients."""
-    if 0 < targets.leader.level < _EXPIRY_LEVEL:
+    if 0 < targets.leader.level < Since.DATES:
         raise CommandFailure(
             "keys cannot expire at level 1, so those of the benchmark might stay for ever: raise "
             "the level of the cluster as `quorate status` says"

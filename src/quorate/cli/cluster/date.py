@@ -13,8 +13,8 @@ from quorate.client.connection.access import Access
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
 from quorate.node.findings.date import TOLERANCE_MS, ahead_of_majority_ms, describe_difference
 from quorate.node.findings.durations import format_duration
+from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
-from quorate.replica.calendar import CORRECTION_LEVEL
 from quorate.runtime.clock import wall_clock_ms
 from quorate.wire.announcement import LEVELS
 
@@ -98,7 +98,7 @@ def _effects(by_ms: int, level: int) -> dict[str, str]:
             f"moves only the date {distance}, as after an outage; keys with a deadline in that "
             "time expire at once"
         )
-    if level >= CORRECTION_LEVEL:
+    if level >= Since.DATE_CORRECTION:
         effects["--correct"] = (
             f"moves the date and all deadlines {distance}; each key keeps the time that it has "
             "left to live"
@@ -114,7 +114,7 @@ async def _status_with_date(leader: LeaderClient) -> NodeStatus:
                 f"node {status.id} leads, and its release does not tell the date: upgrade the "
                 "nodes first, as `quorate upgrade --check` says"
             )
-        if status.date_ms is not None or (status.level == 1 and not status.is_replaying):
+        if status.date_ms is not None or (status.level < Since.DATES and not status.is_replaying):
             return status
         await leader.pause("the leader has not applied its log yet", ExitStatus.NOT_EXECUTED)
 
@@ -155,10 +155,10 @@ def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
         if is_behind
         else "Until then, let keys expire after a time (EX, EXPIRE), not at a date (EXAT, EXPIREAT)"
     )
-    is_draft = LEVELS.draft_of(CORRECTION_LEVEL)
+    is_draft = LEVELS.draft_of(Since.DATE_CORRECTION)
     option = " and --preview-level" if is_draft else ""
     return (
-        f"the cluster has level {level}, and a correction needs level {CORRECTION_LEVEL}: start "
-        f"the nodes one by one with this release{option}, run `quorate member raise-level`, and "
-        f"then `quorate date --correct`. {meanwhile}"
+        f"the cluster has level {level}, and a correction needs level {Since.DATE_CORRECTION}: "
+        f"start the nodes one by one with this release{option}, run `quorate member raise-level`, "
+        f"and then `quorate date --correct`. {meanwhile}"
     )

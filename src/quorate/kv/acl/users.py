@@ -20,9 +20,6 @@ from quorate.kv.table.access import ANY, UsedKeys
 from quorate.kv.table.definition import Command
 from quorate.slices import pause_point
 
-USERS_LEVEL: Final = 4
-"""Before this level a cluster has only the user `default`, and entries are not checked."""
-
 DEFAULT_NAME = b"default"
 DEFAULT_ID: Final = "0"
 ANONYMOUS: Final = ""

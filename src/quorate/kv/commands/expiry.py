@@ -34,9 +34,7 @@ def _date(context: Context, key: bytes) -> int:
 
 
 def _pay_for_change(context: Context, value: Value) -> None:
-    context.spend_from_level_7(
-        DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0)
-    )
+    context.spend(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0))
 
 
 def _seconds(time_ms: int) -> int:

@@ -6,7 +6,7 @@ from itertools import chain
 from typing import Final
 
 from quorate.kv.commands.members import check_additions, pay_for_changes
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
@@ -18,7 +18,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 
 FIELD_EXPIRY = Family("hash", "Fields that expire")
-_command = partial(FIELD_EXPIRY.command, level=COLLECTIONS_LEVEL, is_raw=True)
+_command = partial(FIELD_EXPIRY.command, level=5, counts_own_work=True, is_raw=True)
 
 _FIELDS: Final = "FIELDS numfields field [field ...]"
 _IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"
@@ -50,7 +50,7 @@ def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
 
 
 def _pay_for_changes(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
-    context.spend(_CHANGE_STEPS * len(names))
+    context.spend_always(_CHANGE_STEPS * len(names))
     pay_for_changes(context, fields, len(names), total_length(names))
 
 
@@ -72,7 +72,7 @@ def _times(
 ) -> Reply:
     """Returns how long after `start_ms` fields expire, rounded up."""
     fields, names = context.collection(key, Hash), _parse_fields(arguments)
-    context.spend(_READ_STEPS * len(names))
+    context.spend_always(_READ_STEPS * len(names))
     return [
         each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
         for each in map(partial(_deadline, context, fields), _each(names))

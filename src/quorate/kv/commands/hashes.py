@@ -19,7 +19,7 @@ from quorate.kv.commands.members import (
 )
 from quorate.kv.commands.scanning import scan_members
 from quorate.kv.commands.strings.long_double import add, format_float, parse_float
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
@@ -30,7 +30,7 @@ from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
 HASHES = Family("hash", "Hashes")
-_command = partial(HASHES.command, level=COLLECTIONS_LEVEL, is_raw=True)
+_command = partial(HASHES.command, level=5, counts_own_work=True, is_raw=True)
 
 _INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
 _LONGEST_INFINITY: Final = 9
@@ -45,7 +45,7 @@ _SHORT_PAIRS_BYTES: Final = 512
 def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
     """Pays for setting or removing this many fields, with names of this length together."""
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
-    context.spend_from_level_7(steps * count)
+    context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
 
 
@@ -109,7 +109,7 @@ def hget(context: Context, key: bytes, field: bytes) -> Reply:
 )
 def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
     of_key, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
-    context.spend_from_level_7((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+    context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
     values: list[bytes | None] = []
     length = 0
     for part in string_parts(fields):
@@ -159,7 +159,8 @@ def hdel(context: Context, key: bytes, *doomed: bytes) -> Reply:
     "HMSET key field value [field value ...]",
     "write denyoom fast",
     "Sets fields of a hash, as `HSET`. Answers OK.",
-    level=COLLECTIONS_LEVEL,
+    level=5,
+    counts_own_work=True,
 )
 def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
     hset(context, key, *pairs)
@@ -238,7 +239,7 @@ def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction
     keys="rw",
 )
 def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> Reply:
-    context.spend_from_level_7(_FLOAT_STEPS)
+    context.spend(_FLOAT_STEPS)
     increment = _parse_finite(
         number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
     )
@@ -260,7 +261,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
 
 def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
     """Returns the values of fields, each behind its name if wanted. Uses up the list of names."""
-    context.spend(lookup_steps(names) + REPLY_STEPS * len(names))
+    context.spend_always(lookup_steps(names) + REPLY_STEPS * len(names))
     arguments: list[bytes] = []
     for part in string_parts(names):
         for name in part:

@@ -6,7 +6,6 @@ those of a Redis with default settings, as programs expect them, and not how Quo
 
 from itertools import islice
 
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.keyed import Keyed
@@ -22,6 +21,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.help import help_on
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import is_integer
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
 INSPECTION = Family("generic", "How values are kept")
@@ -115,7 +115,7 @@ def object_(context: Context, subcommand: bytes, *keys: bytes) -> Reply:
     if value is None:
         return None
     if name == b"ENCODING":
-        context.spend_from_level_7(_MEMBER_STEPS * inspected_members(value))
+        context.spend(_MEMBER_STEPS * inspected_members(value))
         return _encoding(value)
     if name == b"REFCOUNT":
         return 1
@@ -147,7 +147,7 @@ def memory(context: Context, subcommand: bytes, *arguments: bytes) -> Reply:
         if samples < 0:
             raise CommandError("syntax error")
         samples = min(samples or MAX_SAMPLES, MAX_SAMPLES)
-    if context.level >= COLLECTIONS_LEVEL:
+    if context.level >= Since.COLLECTIONS:
         return context.database.size_of(key)
     value = context.database.get(key)
     return None if value is None else _sampled_memory(key, value, samples)

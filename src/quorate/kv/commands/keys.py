@@ -79,7 +79,7 @@ def exists(context: Context, *keys: bytes) -> Reply:
     database = context.database
     if len(keys) == 1:
         return int(database.size_of(keys[0]) is not None)
-    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend(LOOKUP_STEPS * len(keys))
     return sum(database.size_of(key) is not None for key in _each(keys))
 
 
@@ -88,7 +88,7 @@ def exists(context: Context, *keys: bytes) -> Reply:
 )
 def del_(context: Context, *keys: bytes) -> Reply:
     database = context.database
-    context.spend_from_level_7(CHANGE_STEPS * len(keys))
+    context.spend(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
         return int(database.delete(keys[0]))
     return sum(map(database.delete, _each(keys)))
@@ -142,7 +142,7 @@ def renamenx(context: Context, key: bytes, newkey: bytes) -> Reply:
 
 
 def _rename(context: Context, key: bytes, newkey: bytes) -> None:
-    context.spend_from_level_7(_RENAME_STEPS)
+    context.spend(_RENAME_STEPS)
     check_replacement(context, newkey, len(newkey) - len(key))
     context.database.rename(key, newkey)
 
@@ -172,9 +172,9 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
     if value is None or ("REPLACE" not in options and other.get(destination) is not None):
         return 0
     if isinstance(value, String):
-        context.spend_from_level_7(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
+        context.spend(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
     elif context.counts_all_work:
-        context.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
+        context.spend_always(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
     elif len(value) > _LEVEL_3_MAX_COPIED:
         raise CommandError(
             f"COPY takes values of up to {_LEVEL_3_MAX_COPIED} members, this has more"
@@ -201,7 +201,7 @@ def move(context: Context, key: bytes, db: int) -> Reply:
     if value is None or other.get(key) is not None:
         return 0
     copied = len(value) if isinstance(value, String) else 0
-    context.spend_from_level_7(_RENAME_STEPS + copied // COPIED_PER_STEP)
+    context.spend(_RENAME_STEPS + copied // COPIED_PER_STEP)
     context.database.move(key, other)
     return 1
 
@@ -296,15 +296,15 @@ def scan(context: Context, cursor: bytes) -> Reply:
     database = context.database
 
     def read_page(first: int, page_names: int) -> tuple[int, list[bytes]]:
-        context.spend_from_level_7(_steps_to_order(database, page_names + BUCKET_KEYS))
+        context.spend(_steps_to_order(database, page_names + BUCKET_KEYS))
         following, keys = database.scan(first, page_names)
         if context.is_scripted and not context.counts_all_work:
-            context.spend(_SCANNED_STEPS * min(page_names, len(database)))
-            context.spend(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
+            context.spend_always(_SCANNED_STEPS * min(page_names, len(database)))
+            context.spend_always(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
         if isinstance(pattern, bytes):
             keys = matching(context, pattern, keys)
         if isinstance(type_, bytes):
-            context.spend_from_level_7(UNPACK_STEPS * len(keys))
+            context.spend(UNPACK_STEPS * len(keys))
             wanted = type_[:_LONGEST_TYPE].lower().decode(errors="replace")
             keys = [key for key in _each(keys) if _type(context, key) == wanted]
         return following, keys
@@ -331,7 +331,7 @@ def keys(context: Context, pattern: bytes) -> Reply:
     if len(database) > _LEVEL_2_MAX_KEYS and not context.counts_all_work:
         raise _too_large_for_keys()
     stored, size = database.stored
-    context.spend_from_level_7(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
+    context.spend(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
     groups: list[list[bytes]] = []
     for bucket in database.buckets():
         pause_point()
@@ -341,7 +341,9 @@ def keys(context: Context, pattern: bytes) -> Reply:
         if sum(map(len, groups)) > _LEVEL_2_MAX_MATCHED:
             raise _too_large_for_keys()
         if context.is_scripted:
-            context.spend(glob_steps(name_filter.rest, [key for group in groups for key in group]))
+            context.spend_always(
+                glob_steps(name_filter.rest, [key for group in groups for key in group])
+            )
     name_filter.narrow(context, groups)
     return _ordered(context, groups)
 
@@ -354,7 +356,7 @@ def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
     """Returns the keys from some buckets as a reply, in an order that all servers share."""
     count = sum(map(len, groups))
     is_sorted = count <= _MAX_SORTED_KEYS
-    context.spend_from_level_7((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
+    context.spend((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)
     found: list[bytes] = []
     size = 0
     for group in groups:
@@ -368,7 +370,7 @@ def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
 
 @KEYS.command("RANDOMKEY", "readonly", "A random key, or nil.", level=2)
 def randomkey(context: Context) -> Reply:
-    context.spend_from_level_7(_steps_to_order(context.database, _DRAWN_KEYS))
+    context.spend(_steps_to_order(context.database, _DRAWN_KEYS))
     return context.database.random_key(context.random().below)
 
 
@@ -379,7 +381,7 @@ def randomkey(context: Context) -> Reply:
     level=2,
 )
 def flushall(context: Context) -> Reply:
-    context.spend_from_level_7(3 * _CLEAR_STEPS)
+    context.spend(3 * _CLEAR_STEPS)
     context.keyspace.clear()
     return OK
 
@@ -391,7 +393,7 @@ def flushall(context: Context) -> Reply:
     level=2,
 )
 def flushdb(context: Context) -> Reply:
-    context.spend_from_level_7(_CLEAR_STEPS)
+    context.spend(_CLEAR_STEPS)
     context.keyspace.clear(context.database)
     return OK
 
@@ -411,6 +413,6 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
             raise CommandError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
         raise CommandError("DB index is out of range")
-    context.spend_from_level_7(_RENAME_STEPS)
+    context.spend(_RENAME_STEPS)
     context.keyspace.swap(*numbers)
     return OK

@@ -40,11 +40,13 @@ def _find(
     seen = 0
     while seen < within and len(positions) < count:
         size = min(_FIRST_BLOCK + seen, _LONGEST_BLOCK, within - seen)
-        context.spend(size // _COMPARED_PER_STEP)
+        context.spend_always(size // _COMPARED_PER_STEP)
         block = [*islice(rest, size)]
         parts: Iterable[Sequence[bytes]] = (block,)
         if len(wanted) >= _SHORT_BYTES:
-            context.spend(min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP)
+            context.spend_always(
+                min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP
+            )
             parts = string_parts(block)
         before = len(positions)
         for part in parts:
@@ -53,7 +55,7 @@ def _find(
                 offset = part.index(wanted, offset + 1)
                 positions.append(seen + offset if is_left else length - 1 - seen - offset)
             seen += len(part)
-        context.spend(_MATCH_STEPS * (len(positions) - before))
+        context.spend_always(_MATCH_STEPS * (len(positions) - before))
     return positions
 
 
@@ -70,7 +72,7 @@ def lpos(context: Context, key: bytes, element: bytes, *options: bytes) -> Reply
     del positions[: min(skipped, len(positions))]
     if count is None:
         return positions[0] if positions else None
-    context.spend(REPLY_STEPS * len(positions))
+    context.spend_always(REPLY_STEPS * len(positions))
     return positions
 
 
@@ -115,7 +117,7 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
     if not found:
         return -1
     check_elements(context, elements, [element])
-    context.spend_from_level_7(REPLACE_STEPS)
+    context.spend(REPLACE_STEPS)
     context.database.prepare_change(key, elements)
     elements.replace(found[0], found[0] + 1, [element, pivot] if is_before else [pivot, element])
     context.database.update(key, elements)
@@ -138,7 +140,7 @@ def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     if removed == len(elements):
         context.database.delete(key)
         return removed
-    context.spend_from_level_7(REPLACE_STEPS)
+    context.spend(REPLACE_STEPS)
     span = read_range(context, elements, start, stop, _REWRITE_STEPS)
     kept: list[bytes] = []
     for part in string_parts(span):

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
@@ -22,7 +22,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
 LISTS = Family("list", "Lists")
-list_command = partial(LISTS.command, level=COLLECTIONS_LEVEL, is_raw=True)
+list_command = partial(LISTS.command, level=5, counts_own_work=True, is_raw=True)
 
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1
@@ -40,7 +40,7 @@ def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> No
 
 def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
     """Returns a range. Pays for the way there, and `steps` for each element."""
-    context.spend(_steps_to(elements, start) + steps * (stop - start))
+    context.spend_always(_steps_to(elements, start) + steps * (stop - start))
     return elements.between(start, stop)
 
 
@@ -89,7 +89,7 @@ def _push(
     context: Context, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool
 ) -> int:
     check_elements(context, elements, new)
-    context.spend_from_level_7(_COPY_STEPS * len(new))
+    context.spend(_COPY_STEPS * len(new))
     return _add(context, key, elements, new, is_left=is_left)
 
 
@@ -246,7 +246,7 @@ def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     if not context.keyspace.has_room_for(length):
         length -= len(elements.at(position))
     context.check_growth(length)
-    context.spend_from_level_7(REPLACE_STEPS)
+    context.spend(REPLACE_STEPS)
     context.database.prepare_change(key, elements)
     elements.replace(position, position + 1, [element])
     context.database.update(key, elements)
@@ -259,7 +259,7 @@ def _reach(context: Context, elements: List, index: bytes) -> int | None:
     if not -len(elements) <= position < len(elements):
         return None
     position %= len(elements)
-    context.spend(_steps_to(elements, position))
+    context.spend_always(_steps_to(elements, position))
     return position
 
 
@@ -285,7 +285,7 @@ def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
         release(span)
         context.database.update(key, kept)
     elif dropped:
-        context.spend(_DROP_STEPS * dropped)
+        context.spend_always(_DROP_STEPS * dropped)
         context.database.prepare_change(key, elements)
         elements.drop(dropped - start, is_left=False)
         elements.drop(start, is_left=True)

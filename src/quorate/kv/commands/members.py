@@ -58,7 +58,7 @@ def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: 
     if context.counts_all_work:
         if value.is_hashed:
             length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
-        context.spend(length // _CHANGED_PER_STEP)
+        context.spend_always(length // _CHANGED_PER_STEP)
 
 
 def check_additions(
@@ -92,10 +92,10 @@ def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
 def all_members(context: Context, value: Keyed[ValueT]) -> list[bytes]:
     """Returns the members in order."""
     now_ms = context.keyspace.clock.now_ms
-    context.spend(order_steps(value) + REPLY_STEPS * len(value))
+    context.spend_always(order_steps(value) + REPLY_STEPS * len(value))
     if not value.expired_at(now_ms):
         return value.names()
-    context.spend(LOOKUP_STEPS * len(value))
+    context.spend_always(LOOKUP_STEPS * len(value))
     names = value.names()
     alive: list[bytes] = []
     for part in string_parts(names):
@@ -139,7 +139,7 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
         return []
     if count >= length - expired:
         return all_members(context, value)
-    context.spend((_DRAW_STEPS + REPLY_STEPS) * wanted)
+    context.spend_always((_DRAW_STEPS + REPLY_STEPS) * wanted)
     if context.counts_all_work:
         context.check_reply(_REPEATED_BYTES * (wanted - length))
     draws = wanted * length // (length - expired)  # on average, with those of expired fields
@@ -149,7 +149,7 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
     if context.counts_all_work:
         sorting //= _DRAWS_PER_SORT
-    context.spend(_RANK_STEPS * draws + sorting)
+    context.spend_always(_RANK_STEPS * draws + sorting)
     return _drawn_by_rank(context, value, wanted, are_distinct=count > 0)
 
 

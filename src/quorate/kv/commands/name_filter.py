@@ -84,9 +84,9 @@ class NameFilter:
                 + _GLOB_FACTOR * steps_to_match(rest, 0, self._long_size)
             )
             if steps < plain_steps:
-                context.spend(steps)
+                context.spend_always(steps)
                 return compile_pattern(rest)
-        context.spend(plain_steps)
+        context.spend_always(plain_steps)
         return None
 
 

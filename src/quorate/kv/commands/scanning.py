@@ -112,12 +112,12 @@ def scan_members(
         weight = 1 if context.counts_all_work else max(1, retried)
         following, members = next_page(context, collection, start, page_names, weight)
         if context.counts_all_work:
-            context.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
+            context.spend_always(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
         elif context.is_scripted:
-            context.spend(glob_steps(pattern, members))
+            context.spend_always(glob_steps(pattern, members))
         else:
             compared = len(pattern) * len(members) + retried * sum(map(len, members))
-            context.spend(compared // _COMPARED_PER_STEP)
+            context.spend_always(compared // _COMPARED_PER_STEP)
         found: list[bytes] = []
         for member in matching(context, pattern, members):
             value = collection.value_at(member, now_ms)
@@ -158,7 +158,7 @@ def next_page(
     """Returns the next cursor and about `count` members; each of their bytes has this weight."""
     members, length, name_bytes = collection.members, len(collection), collection.name_bytes
     hashed = min(count + BUCKET_KEYS, length)
-    context.spend(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
+    context.spend_always(_SCAN_STEPS * hashed + name_bytes * hashed // length // HASHED_PER_STEP)
     if not isinstance(members, HashedDict):
         if max(collection.content_bytes, weight * name_bytes) <= MAX_SCANNED_BYTES:
             return 0, collection.names()  # at once, as Redis returns a small collection

@@ -14,7 +14,7 @@ from quorate.kv.commands.members import (
 )
 from quorate.kv.commands.scanning import next_page
 from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.set_value import Set, in_reply_order
 from quorate.kv.errors import CommandError
@@ -26,7 +26,7 @@ from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.slices import PART_ITEMS, pause_point
 
 SET_ALGEBRA = Family("set", "Combinations of sets")
-_command = partial(SET_ALGEBRA.command, level=COLLECTIONS_LEVEL, is_raw=True, is_slow=True)
+_command = partial(SET_ALGEBRA.command, level=5, counts_own_work=True, is_raw=True, is_slow=True)
 
 _STORE_STEPS: Final = 5
 _SEEN_STEPS: Final = 3
@@ -36,12 +36,12 @@ _FEW_SETS: Final = 4
 
 
 def _sets(context: Context, keys: tuple[bytes, ...], destination: bytes | None = None) -> Inputs:
-    context.spend(KEY_STEPS * len(keys))
+    context.spend_always(KEY_STEPS * len(keys))
     return Inputs(context, keys, destination, may_be_sorted=False)
 
 
 def _members(context: Context, value: Keyed[Any]) -> list[bytes]:
-    context.spend(order_steps(value))
+    context.spend_always(order_steps(value))
     return value.names()
 
 
@@ -64,7 +64,7 @@ def _in_all(
         number = numbers[position]
         value = sets.at(number)
         if not context.counts_all_work or sets.keys[number] != sets.keys[numbers[0]]:
-            context.spend(lookup_steps(members))
+            context.spend_always(lookup_steps(members))
             members = _those_in(value, members)
     return members
 
@@ -80,8 +80,8 @@ def _union(context: Context, sets: Inputs) -> list[bytes]:
         value = sets.at(number)
         steps += order_steps(value) + len(value)
         count += len(value)
-    context.spend(steps)
-    context.spend_from_level_7(_SEEN_STEPS * count)
+    context.spend_always(steps)
+    context.spend(_SEEN_STEPS * count)
     seen = Set()
     members: list[bytes] = []
     try:
@@ -101,8 +101,8 @@ def _union(context: Context, sets: Inputs) -> list[bytes]:
 
 def _difference(context: Context, sets: Inputs) -> list[bytes]:
     first = sets.at(0)
-    context.spend(len(first))
-    context.spend_from_level_7(_SEEN_STEPS * len(first))
+    context.spend_always(len(first))
+    context.spend(_SEEN_STEPS * len(first))
     members = _members(context, first)
     left = first.copy()
     assert isinstance(left, Set)
@@ -120,7 +120,7 @@ def _subtract(context: Context, left: Set, sets: Inputs) -> None:
         if len(other) < len(left):
             doomed = _members(context, other)
         else:
-            context.spend(LOOKUP_STEPS * len(left) + left.name_bytes // HASHED_PER_STEP)
+            context.spend_always(LOOKUP_STEPS * len(left) + left.name_bytes // HASHED_PER_STEP)
             doomed = [member for piece in left.pieces() for member in piece if other.get(member)]
         for part in string_parts(doomed):
             for member in part:
@@ -129,13 +129,13 @@ def _subtract(context: Context, left: Set, sets: Inputs) -> None:
 
 
 def _reply(context: Context, members: list[bytes]) -> Reply:
-    context.spend(REPLY_STEPS * len(members))
+    context.spend_always(REPLY_STEPS * len(members))
     return Shaped(Shape.SET, in_reply_order(checked(context, members)))
 
 
 def _store(context: Context, key: bytes, members: list[bytes]) -> int:
     value, count, length = Set(), len(members), total_length(members)
-    context.spend(_STORE_STEPS * count + length // HASHED_PER_STEP)
+    context.spend_always(_STORE_STEPS * count + length // HASHED_PER_STEP)
     check_replacement(context, key, value.size_for(count, length))
     if members:
         for part in string_parts(members):

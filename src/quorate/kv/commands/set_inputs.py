@@ -68,7 +68,7 @@ class Inputs:
         value = self._values[number]
         if value is not None:
             return value
-        self._context.spend_from_level_7(KEY_STEPS)
+        self._context.spend(KEY_STEPS)
         return self._find(self.keys[number])
 
     def smallest_first(self) -> list[int]:

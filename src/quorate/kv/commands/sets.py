@@ -17,7 +17,7 @@ from quorate.kv.commands.members import (
     random_members,
 )
 from quorate.kv.commands.scanning import scan_members
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.set_value import Set
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
@@ -26,7 +26,7 @@ from quorate.kv.table.parsing import parse_count, parse_signed_count, syntax_err
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 SETS = Family("set", "Sets")
-_command = partial(SETS.command, level=COLLECTIONS_LEVEL, is_raw=True)
+_command = partial(SETS.command, level=5, counts_own_work=True, is_raw=True)
 
 _CHANGE_STEPS: Final = 7
 _RANKED_STEPS: Final = 4
@@ -56,7 +56,7 @@ def _add(context: Context, key: bytes, value: Set, members: Sequence[bytes]) -> 
 
 def _remove(context: Context, key: bytes, value: Set, members: Sequence[bytes]) -> int:
     """Removes members; returns how many existed."""
-    context.spend(_CHANGE_STEPS * len(members))
+    context.spend_always(_CHANGE_STEPS * len(members))
     pay_for_changes(context, value, len(members), total_length(members))
     if not has_any(value, members):
         return 0
@@ -77,7 +77,7 @@ def _remove(context: Context, key: bytes, value: Set, members: Sequence[bytes]) 
 def sadd(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, Set)
     length = checked_length(context, members)
-    context.spend(_CHANGE_STEPS * len(members))
+    context.spend_always(_CHANGE_STEPS * len(members))
     pay_for_changes(context, value, len(members), length)
     check_additions(context, value, members, length)
     return _add(context, key, value, members)
@@ -106,7 +106,7 @@ def smove(context: Context, source: bytes, destination: bytes, member: bytes) ->
     if not origin.get(member):
         return 0
     if source != destination:
-        context.spend_from_level_7(_CHANGE_STEPS)
+        context.spend(_CHANGE_STEPS)
         pay_for_changes(context, target, 1, len(member))
         _remove(context, source, origin, [member])
         _add(context, destination, target, [member])
@@ -128,7 +128,7 @@ def spop(context: Context, key: bytes, *counts: bytes) -> Reply:
     if 0 < len(value) <= count:
         context.database.delete(key)
     else:
-        context.spend_from_level_7(_RANKED_STEPS * len(members))
+        context.spend(_RANKED_STEPS * len(members))
         _remove(context, key, value, members)
     if counts:
         return Shaped(Shape.SET, members)
@@ -152,7 +152,7 @@ def sismember(context: Context, key: bytes, member: bytes) -> Reply:
 )
 def smismember(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, Set)
-    context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(members))
+    context.spend_always((LOOKUP_STEPS + REPLY_STEPS) * len(members))
     found: list[int] = []
     for part in string_parts(members):
         found += [1 if value.get(member) else 0 for member in part]

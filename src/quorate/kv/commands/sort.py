@@ -11,7 +11,7 @@ from quorate.kv.commands.lists import read_range
 from quorate.kv.commands.members import REPLY_STEPS, all_members, check_replacement
 from quorate.kv.commands.sort_options import SortOptions, keys_to_sort
 from quorate.kv.commands.sorted_sets.results import members_of, read_entries
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, Collection
+from quorate.kv.data.collection import Collection
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.list_value import List
 from quorate.kv.data.packing import KEY_BYTES
@@ -29,7 +29,7 @@ from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
 SORTING = Family("generic", "Sorting")
-_command = partial(SORTING.command, level=COLLECTIONS_LEVEL, is_raw=True, keys=keys_to_sort)
+_command = partial(SORTING.command, level=5, counts_own_work=True, is_raw=True, keys=keys_to_sort)
 _SYNTAX = (
     "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]"
 )
@@ -85,10 +85,8 @@ def sort_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:
 
 def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     members, patterns = _select(context, key, options), options.gets or [b"#"]
-    context.spend(REPLY_STEPS * len(members) * len(patterns))
-    context.spend_from_level_7(
-        (_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns)
-    )
+    context.spend_always(REPLY_STEPS * len(members) * len(patterns))
+    context.spend((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
     if context.counts_all_work:
         _check_places(context, len(members) * (len(patterns) - 1), options.destination)
     results, size = _results(context, members, patterns)
@@ -96,7 +94,7 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     if options.destination is None:
         context.check_reply(size)
         return results
-    context.spend(size // _COPIED_BYTES_PER_STEP)
+    context.spend_always(size // _COPIED_BYTES_PER_STEP)
     if results:
         _store(context, options.destination, results, size)
     elif context.database.get(options.destination) is not None:
@@ -133,7 +131,7 @@ def _results(
 
 
 def _store(context: Context, destination: bytes, results: list[bytes | None], size: int) -> None:
-    context.spend_from_level_7(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
+    context.spend(_FURTHER_RESULT_STEPS * len(results) + size // COPIED_PER_STEP)
     needed = KEY_BYTES + len(destination) + List.member_bytes * len(results) + size
     check_replacement(context, destination, needed)
     stored, copied = List(), 0
@@ -204,8 +202,8 @@ def _ordered(context: Context, members: list[bytes], options: SortOptions) -> li
     if options.is_alpha:
         return members
     texts = _look_up(context, options.by or b"#", members, {})
-    context.spend(_NUMBER_STEPS * len(texts) + _length_of(texts) // _DIGITS_PER_STEP)
-    context.spend_from_level_7(_FURTHER_SORT_STEPS * len(texts))
+    context.spend_always(_NUMBER_STEPS * len(texts) + _length_of(texts) // _DIGITS_PER_STEP)
+    context.spend(_FURTHER_SORT_STEPS * len(texts))
     numbers: list[float] = []
     for part in in_parts(texts, _PART_MEMBERS):
         numbers += [_number(text or b"") for text in part]
@@ -213,8 +211,10 @@ def _ordered(context: Context, members: list[bytes], options: SortOptions) -> li
 
 
 def _pay_for_comparing(context: Context, count: int, size: int) -> None:
-    context.spend(_SORT_STEPS * count + size * count.bit_length() // _COMPARED_BYTES_PER_STEP)
-    context.spend_from_level_7(_FURTHER_SORT_STEPS * count)
+    context.spend_always(
+        _SORT_STEPS * count + size * count.bit_length() // _COMPARED_BYTES_PER_STEP
+    )
+    context.spend(_FURTHER_SORT_STEPS * count)
 
 
 def _by_bytes(context: Context, members: list[bytes], options: SortOptions) -> list[bytes]:
@@ -288,8 +288,8 @@ def _look_up(
     suffix, _, field = rest.partition(b"->")
     suffix = suffix if field else rest
     name_bytes = _length_of(members) + len(pattern) * len(members)
-    context.spend(_LOOKUP_STEPS * len(members) + name_bytes // _COPIED_BYTES_PER_STEP)
-    context.spend_from_level_7(_FURTHER_LOOKUP_STEPS * len(members) + name_bytes // COPIED_PER_STEP)
+    context.spend_always(_LOOKUP_STEPS * len(members) + name_bytes // _COPIED_BYTES_PER_STEP)
+    context.spend(_FURTHER_LOOKUP_STEPS * len(members) + name_bytes // COPIED_PER_STEP)
     values: list[bytes | None] = []
     for part in in_parts(members, max(1, min(_PART_MEMBERS, _COPIED_PER_PAUSE // len(pattern)))):
         values += [_value(context, prefix + member + suffix, field, copies) for member in part]
@@ -303,15 +303,15 @@ def _value(context: Context, key: bytes, field: bytes, copies: _Copies) -> bytes
     if isinstance(value, Collection):
         is_lasting = not value.is_small
         if value.is_small:
-            context.spend(_UNPACK_STEPS + len(value))
-            context.spend_from_level_7(_FURTHER_UNPACK_STEPS)
+            context.spend_always(_UNPACK_STEPS + len(value))
+            context.spend(_FURTHER_UNPACK_STEPS)
         now_ms = context.keyspace.clock.now_ms
         value = value.value_at(field, now_ms) if field and isinstance(value, Hash) else None
     elif field:
         return None
     if value is None:
         return None
-    context.spend(len(value) // _COPIED_BYTES_PER_STEP)
+    context.spend_always(len(value) // _COPIED_BYTES_PER_STEP)
     if is_lasting or len(value) <= _SHARED_BYTES:
         return frozen(value)
     if (key, field) not in copies:

@@ -11,9 +11,6 @@ from typing import Any, ClassVar, Final
 from quorate.kv.parts import length_of_few
 from quorate.slices import PART_ITEMS, in_parts
 
-COLLECTIONS_LEVEL: Final = 5
-"""Before this level there are only hashes, with six commands."""
-
 PART_BYTES: Final = 64 * 1024
 """A part for a snapshot ends with the member that reaches this."""
 ENCODED_MEMBER_BYTES: Final = 12

@@ -12,6 +12,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.work import (
     DEFAULT_MAX_WORK_MS,
 )
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 DATABASES: Final = 16
@@ -45,7 +46,7 @@ follower holds at least five copies of a reply."""
 
 def databases_at(level: int) -> int:
     """Returns how many databases there are at a level."""
-    return 1 if level == 1 else DATABASES
+    return 1 if level < Since.DATABASES else DATABASES
 
 
 class Keyspace:

@@ -16,9 +16,7 @@ from quorate.kv.data.script_notes import ScriptNotes
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7
 from quorate.kv.lua.sandbox import Sandbox
-from quorate.kv.work import WORK_LEVEL
-
-SCRIPTS_LEVEL: Final = 6
+from quorate.protocol.levels import Since
 
 MAX_EVALUATED_SCRIPTS: Final = 1_000
 MAX_LOADED_SCRIPTS: Final = 10_000
@@ -143,7 +141,7 @@ class ScriptStore:
 
     def sandbox(self, level: int) -> Sandbox:
         """Returns what runs scripts by the rules of a level. It is no part of the state."""
-        return self._sandboxes[level >= WORK_LEVEL]
+        return self._sandboxes[level >= Since.WORK_CEILING]
 
     def begin_recording(self) -> None:
         """Records all changes for `undo`, also those of the order of eviction."""

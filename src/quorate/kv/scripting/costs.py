@@ -6,7 +6,7 @@ The numbers follow from the data and the arguments alone. From level 7 on, comma
 from typing import Final
 
 from quorate.kv.commands.strings.lcs import lcs_work
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, Collection
+from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
 from quorate.kv.data.values import String
 from quorate.kv.table.definition import Command
@@ -53,7 +53,7 @@ def steps_of(
     """
     name = command.name
     steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)
-    if command.level < COLLECTIONS_LEVEL:
+    if not command.counts_own_work:
         steps += _OLD_WORD_STEPS * (len(arguments) - 1)
     if name in _COPYING:
         return steps + _length(database, arguments[1]) // _COPIED_PER_STEP

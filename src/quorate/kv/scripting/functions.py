@@ -7,7 +7,7 @@ from zlib import crc32
 
 import msgspec
 
-from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, SCRIPTS_LEVEL, Function, Library
+from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, Function, Library
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.scripting.host import ScriptHost, spend
 from quorate.kv.scripting.scripts import compile_source, cost_key, kill, running_command, split_keys
@@ -74,7 +74,8 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
     "noscript may_replicate",
     "Keeps libraries: `LOAD [REPLACE] code`, `DELETE library`, `FLUSH`, `LIST [LIBRARYNAME "
     "pattern] [WITHCODE]`, `STATS`, `DUMP`, and `RESTORE payload` with APPEND, REPLACE or FLUSH.",
-    level=SCRIPTS_LEVEL,
+    level=6,
+    counts_own_work=True,
     is_raw=True,
     subcommands={
         "delete flush load restore": "write scripting",
@@ -224,7 +225,7 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
         raise CommandError(
             "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
-    context.spend_from_level_7(len(payload) // _BYTES_PER_STEP)
+    context.spend(len(payload) // _BYTES_PER_STEP)
     new: dict[bytes, Library] = {}
     for source in _sources_in(payload):
         library = _compile(context, source, new)

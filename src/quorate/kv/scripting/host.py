@@ -233,7 +233,7 @@ class ScriptHost:
         context, first = self._context, self.steps
         context.steps = first
         try:
-            context.spend(_CALL_STEPS)
+            context.spend_always(_CALL_STEPS)
             return command.execute(context, arguments)
         finally:
             self.steps = context.steps + (
@@ -244,12 +244,12 @@ class ScriptHost:
         context, database = self._context, self._context.database
         pause_point()
         factor = factor_of(command)
-        # So `Context.spend` refuses what the script cannot pay.
+        # So `Context.spend_always` refuses what the script cannot pay.
         first = context.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
         context.steps = first
         size = database.size
         try:
-            context.spend(steps_of(command, arguments, database, self._grown))
+            context.spend_always(steps_of(command, arguments, database, self._grown))
             return command.execute(context, arguments)
         finally:
             self.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
@@ -267,4 +267,4 @@ def spend(context: Context, steps: int) -> None:
     """Counts work on the texts of scripts towards the command or its transaction."""
     if not context.counts_all_work and context.steps + steps > context.max_steps:
         raise no_steps_left()
-    context.spend(steps)
+    context.spend_always(steps)

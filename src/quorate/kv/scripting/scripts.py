@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 from zlib import crc32
 
-from quorate.kv.data.script_store import SCRIPTS_LEVEL, SavedScript, sha_of
+from quorate.kv.data.script_store import SavedScript, sha_of
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.scripting.host import ScriptHost, spend
@@ -22,7 +22,8 @@ SCRIPTS = Family("scripting", "Scripts")
 running_command = partial(
     Family.command,
     flags="noscript may_replicate movablekeys",
-    level=SCRIPTS_LEVEL,
+    level=6,
+    counts_own_work=True,
     is_raw=True,
     keys=keys_of_script,
 )
@@ -67,13 +68,13 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
         steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
     finally:
         if context.counts_all_work:
-            context.spend(_COMPILE_STEPS + steps)
+            context.spend_always(_COMPILE_STEPS + steps)
         else:
             context.steps += steps
 
 
 def _name_of(context: Context, source: bytes) -> bytes:
-    context.spend_from_level_7(len(source) // _HASHED_PER_STEP)
+    context.spend(len(source) // _HASHED_PER_STEP)
     return sha_of(source)
 
 
@@ -164,7 +165,8 @@ def evalsha_ro(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) 
     "noscript may_replicate",
     "`LOAD script` keeps a script and answers its SHA-1. `EXISTS sha1 [sha1 ...]` answers 1 or 0 "
     "for each. `FLUSH` removes all. `KILL` answers `NOTBUSY`.",
-    level=SCRIPTS_LEVEL,
+    level=6,
+    counts_own_work=True,
     is_raw=True,
     subcommands={"exists flush help kill load": "scripting"},
 )
@@ -174,7 +176,7 @@ def script_(context: Context, *arguments: bytes) -> Reply:
 
 @_SCRIPT.define("EXISTS sha1 [sha1 ...]", "Return 1 for each script that is kept, and else 0.")
 def exists(context: Context, *shas: bytes) -> Reply:
-    context.spend_from_level_7(_LOOKUP_STEPS * len(shas))
+    context.spend(_LOOKUP_STEPS * len(shas))
     store = context.keyspace.scripts
     return [int(store.use(sha.lower()) is not None) for part in in_parts(shas) for sha in part]
 

@@ -8,7 +8,8 @@ from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.table.syntax import Options
-from quorate.kv.work import LEVEL_5_MAX_STEPS, STEPS_PER_MS, WORK_LEVEL, too_much_work
+from quorate.kv.work import LEVEL_5_MAX_STEPS, STEPS_PER_MS, too_much_work
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 STEPS_PER_PAUSE: Final = 5_000
@@ -105,28 +106,35 @@ class Context:
             value = kind()
         if not isinstance(value, kind):
             raise wrong_type()
-        if self.level >= WORK_LEVEL:
-            self.spend(value.use_steps())
+        if self.level >= Since.WORK_CEILING:
+            self.spend_always(value.use_steps())
         return value
 
     @property
     def counts_all_work(self) -> bool:
         """Whether the rules of level 7 hold, with one ceiling in place of many limits."""
-        return self.level >= WORK_LEVEL
+        return self.level >= Since.WORK_CEILING
 
     @property
     def max_steps(self) -> int:
         """The ceiling on `steps`."""
-        if self.level < WORK_LEVEL:
+        if self.level < Since.WORK_CEILING:
             return LEVEL_5_MAX_STEPS
         return self.keyspace.max_work_ms * STEPS_PER_MS
 
     def spend(self, steps: int) -> None:
         """Counts work before it is done and before anything has changed. It may pause.
 
+        Levels before the ceiling on work do not count it.
+
         Raises:
             TooMuchWorkError: the work would pass the ceiling; see `work`.
         """
+        if self.level >= Since.WORK_CEILING:
+            self.spend_always(steps)
+
+    def spend_always(self, steps: int) -> None:
+        """Does what `spend` does, for work that old levels count too. Its price cannot change."""
         if self.steps + steps > self.max_steps:
             raise too_much_work(self.level, self.keyspace.max_work_ms)
         self.steps += steps
@@ -135,18 +143,13 @@ class Context:
             self._steps_to_pause = self._steps_per_pause
             pause_point()
 
-    def spend_from_level_7(self, steps: int) -> None:
-        """Counts work that earlier levels do not count, as `spend` does."""
-        if self.level >= WORK_LEVEL:
-            self.spend(steps)
-
     def check_growth(self, size: int) -> None:
         """Refuses a command, before it changes anything, if this many bytes would not fit.
 
         Earlier levels than 7 look at `maxmemory` only before a command.
         """
         if size > 0:
-            if self.level >= WORK_LEVEL and not self.keyspace.has_room_for(size):
+            if self.level >= Since.MEMORY_MARGIN and not self.keyspace.has_room_for(size):
                 raise NoRoomError
             self.keyspace.free_excess(size)
 
@@ -159,7 +162,7 @@ class Context:
         """
         keyspace = self.keyspace
         more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
-        if self.level >= WORK_LEVEL and not keyspace.has_room_for(-more_room):
+        if self.level >= Since.MEMORY_MARGIN and not keyspace.has_room_for(-more_room):
             raise NoRoomError
         keyspace.free_excess()
 

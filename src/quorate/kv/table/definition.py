@@ -17,7 +17,6 @@ arguments and what the `Context` holds.
 from collections.abc import Callable
 from zlib import crc32
 
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
@@ -59,6 +58,8 @@ class Command:
         may_add_data: whether `maxmemory` refuses it.
         is_scripting: whether it runs or keeps scripts.
         is_slow: whether it may take some milliseconds.
+        counts_own_work: whether it counts its work and checks the size of its reply at every
+            level that has it. The first commands on strings and keys do not.
         may_take_long: whether it is slow, or its time and its reply grow with a collection.
         cost_key: names it in `ScriptNotes` if it may take long and is no script; else 0.
         value_option: with it, a write answers with the value that its only key had.
@@ -67,7 +68,7 @@ class Command:
         position: among the commands of the client protocol, for what a node counts by command.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one for each trait
         self,
         syntax: Syntax,
         flags: str,
@@ -77,6 +78,7 @@ class Command:
         level: int,
         run: Run | None = None,
         is_slow: bool = False,
+        counts_own_work: bool = False,
         value_option: str = "",
         keys: str | FindKeys = "",
         subcommands: dict[str, str] | None = None,
@@ -93,7 +95,8 @@ class Command:
         self.may_add_data = "denyoom" in self.flags
         self.is_scripting = group == "scripting"
         self.is_slow = is_slow
-        self.may_take_long = is_slow or (level >= COLLECTIONS_LEVEL and "fast" not in self.flags)
+        self.counts_own_work = counts_own_work
+        self.may_take_long = is_slow or (counts_own_work and "fast" not in self.flags)
         is_estimated = self.may_take_long and not self.is_scripting
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
         self.value_option = value_option
@@ -210,7 +213,7 @@ class Family:
             )
         )
 
-    def command(
+    def command(  # noqa: PLR0913 - one for each trait
         self,
         syntax: str,
         flags: str,
@@ -221,6 +224,7 @@ class Family:
         is_raw: bool = False,
         value_option: str = "",
         is_slow: bool = False,
+        counts_own_work: bool = False,
         keys: str | FindKeys = "",
         subcommands: dict[str, str] | None = None,
     ) -> Callable[[Run], Run]:
@@ -235,6 +239,7 @@ class Family:
             is_raw: see `Syntax`.
             value_option: see `Command`.
             is_slow: see `Command`.
+            counts_own_work: see `Command`.
             keys: see `Command`.
             subcommands: see `Command`.
         """
@@ -248,6 +253,7 @@ class Family:
                 level=level,
                 run=run,
                 is_slow=is_slow,
+                counts_own_work=counts_own_work,
                 value_option=value_option,
                 keys=keys,
                 subcommands=subcommands,

@@ -1,6 +1,5 @@
 """Proposes the administrator's password of this node (`known_users`) until the cluster has it."""
 
-from quorate.kv.acl.users import USERS_LEVEL
 from quorate.kv.formats.entries import encode_request
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.connections.connection import Answers, Connection, ReplySlot
@@ -8,6 +7,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Write
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import PendingRequests
+from quorate.protocol.levels import Since
 from quorate.wire.resp_reply import OK
 
 
@@ -28,7 +28,7 @@ class AdminSetter:
         """Proposes `admin_change` if it is time; returns lines for the node's log."""
         change, slot = self._known.admin_change, self._slot
         assert change is not None
-        if level < USERS_LEVEL:
+        if level < Since.USERS:
             # Commands of this level name no user. The password must not overtake them.
             self._next_at = now + self._limits.command_timeout_us
         elif slot is not None and slot.reply is not None:

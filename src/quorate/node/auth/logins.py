@@ -6,7 +6,7 @@ the data need a *confirmed* login: one that was checked after a read index (`aut
 
 from collections import Counter
 
-from quorate.kv.acl.users import DEFAULT_NAME, USERS_LEVEL
+from quorate.kv.acl.users import DEFAULT_NAME
 from quorate.kv.errors import CommandError
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.auth.denials import Denials
@@ -18,6 +18,7 @@ from quorate.node.connections.requests import printable
 from quorate.node.connections.state import ConnectionState, Login
 from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.parser import Arguments
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.wire.resp_reply import RespVersion
 
@@ -102,7 +103,7 @@ class Logins:
             self.failed.add(address, guess, now)
             self.denials.add(connection, now, reason="auth", subject=arguments[0], user=name)
             text = "invalid username-password pair or user is disabled"
-            if connection.has_present_users or level < USERS_LEVEL:
+            if connection.has_present_users or level < Since.USERS:
                 raise CommandError(f"{text}.", code="WRONGPASS")
             raise CommandError(
                 f"{text}, as far as this node knows without a leader", code="UNAVAILABLE"
@@ -110,7 +111,7 @@ class Logins:
         self.failed.accept(address, guess)
         connection.state.log_in(Login(user.id, name, password))
         self.review(
-            connection.state, is_confirmed=connection.has_present_users and level >= USERS_LEVEL
+            connection.state, is_confirmed=connection.has_present_users and level >= Since.USERS
         )
 
     def review(self, state: ConnectionState, *, is_confirmed: bool) -> None:

@@ -42,9 +42,10 @@ level. A node that gets a snapshot in place of that entry learns the identity fr
 from collections import Counter
 from collections.abc import Collection
 
-from quorate.codec.origin import IDENTITY_LEVEL, NO_ORIGIN, Origin, identity_from, new_origin
+from quorate.codec.origin import NO_ORIGIN, Origin, identity_from, new_origin
 from quorate.kv.query import Query
 from quorate.node.cluster.levels import ClusterLevel
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import MAX_MEMBERS, Configuration, NodeId
 from quorate.raft.entry import EntryKind
@@ -138,7 +139,7 @@ class Founding:
 
     def level_raised(self, level: int) -> None:
         """Computes the identity of a cluster that has none, if the log has the level's entry."""
-        if level < IDENTITY_LEVEL or self.origin.identity:
+        if level < Since.CLUSTER_IDENTITY or self.origin.identity:
             return
         raft = self._raft
         for index in range(self._replica.state.last_applied, raft.snapshot.index, -1):

@@ -22,7 +22,6 @@ from typing import Generic
 
 import msgspec
 
-from quorate.codec.origin import IDENTITY_LEVEL
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.peer_decisions import (
     AbortLink,
@@ -41,6 +40,7 @@ from quorate.node.cluster.peer_decisions import (
     StopConnecting,
 )
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.levels import Since
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.peer_certificate import Certificate, why_unproven
@@ -244,7 +244,7 @@ class PeerAdmission(Generic[LinkT]):
         if self._founding is not None:
             self._founding.level_raised(level)
             self._store_origin()  # the links stay: the others compute the same identity
-            if level >= IDENTITY_LEVEL and not self._hello.origin.identity:
+            if level >= Since.CLUSTER_IDENTITY and not self._hello.origin.identity:
                 self._decisions += map(CloseLink, self._links)  # new hellos tell it
         self.members_changed(self._membership, now)
 

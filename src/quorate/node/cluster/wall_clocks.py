@@ -10,11 +10,12 @@ from typing import NamedTuple
 
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import ClockStatus
 from quorate.raft.clock import MAX_SILENCE_US
 from quorate.raft.configuration import NodeId
-from quorate.replica.calendar import CORRECTION_LEVEL, Calendar
+from quorate.replica.calendar import Calendar
 from quorate.replica.replica import Replica
 from quorate.wire.announcement import CLOCKS
 from quorate.wire.clock_message import ClockAnswer
@@ -107,7 +108,7 @@ class WallClocks:
     def compare(self, now: int) -> None:
         """Tells the replica the date of the majority, after clocks or voters have changed."""
         # With only level 1 nothing has a date, and logs stay as commit 1ef8e93 writes them.
-        if self._replica.state.latest_level > 1:
+        if self._replica.state.latest_level >= Since.DATES:
             self._replica.set_date(self.majority_date(now), now)
 
     def own_clock_ms(self, now: int) -> int:
@@ -141,7 +142,7 @@ class WallClocks:
 
     def _own_date(self, now: int) -> int | None:
         raft, state = self._raft, self._replica.state
-        if state.level == 1 or state.last_applied_term != raft.current_term:
+        if state.level < Since.DATES or state.last_applied_term != raft.current_term:
             return None
         time_ms = raft.time_ms(now)
         return time_ms + state.calendar.offset_ms if time_ms or raft.is_leader else None
@@ -192,10 +193,10 @@ class WallClocks:
         date_ms, clocks_ms = self.date_as_leader(now), self.majority_date(now)
         if date_ms is None:
             raise CommandError("the cluster has level 1, which has no date")
-        if shifts_deadlines and state.level < CORRECTION_LEVEL:
+        if shifts_deadlines and state.level < Since.DATE_CORRECTION:
             raise CommandError(
-                f"the date can be corrected from level {CORRECTION_LEVEL} on, and the cluster has "
-                f"level {state.level}: `quorate date` says what to do"
+                f"the date can be corrected from level {Since.DATE_CORRECTION} on, and the "
+                f"cluster has level {state.level}: `quorate date` says what to do"
             )
         if clocks_ms is None:
             raise CommandError(CLOCKS_DIFFER)

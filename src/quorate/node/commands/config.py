@@ -5,7 +5,6 @@ from quorate.kv.errors import CommandError
 from quorate.kv.query import Figures
 from quorate.kv.table.glob import glob_matches
 from quorate.kv.table.help import help_on
-from quorate.kv.work import WORK_LEVEL
 from quorate.node.connections.requests import printable
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
@@ -13,6 +12,7 @@ from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.node.parsing.cluster_settings import parse_between, set_failed
 from quorate.node.parsing.parser import Arguments
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
 _HELP = {
@@ -41,7 +41,7 @@ _RANGES = {
 def _settings(limits: NodeLimits, level: int, max_memory: int, meter: Meter) -> dict[str, str]:
     """Returns what a Redis would show that behaves like this node."""
     limits = limits.at_level(level)
-    longest = limits.max_value_bytes if level == 1 else limits.max_large_value_bytes
+    longest = limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
     return {
         "appendfsync": "always",
         "appendonly": "yes",
@@ -66,7 +66,7 @@ def config(
 ) -> Reply:
     """Executes `CONFIG GET`, and `CONFIG SET` of the meter's settings and of what is so already."""
     settings = _settings(limits, level, figures.max_memory, meter)
-    if level >= WORK_LEVEL:
+    if level >= Since.WORK_CEILING:
         settings["max-work-ms"] = str(figures.max_work_ms)
         settings["compare-period-s"] = str(figures.compare_period_s)
     match [arguments[1].upper(), *arguments[2:]]:
@@ -124,7 +124,9 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     shown = printable(name)
     present = settings.get(shown.lower())
     if present is None and shown.lower() in {"max-work-ms", "compare-period-s"}:
-        raise set_failed(shown, f"it needs level {WORK_LEVEL}, and this cluster has an earlier one")
+        raise set_failed(
+            shown, f"it needs level {Since.WORK_CEILING}, and this cluster has an earlier one"
+        )
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
     if printable(value).lower() != present:

@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command
@@ -129,6 +128,6 @@ def _answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
     if command.is_write:
         key = command.returned_key(arguments)
         return [] if key is None else [key]
-    if command.level >= COLLECTIONS_LEVEL and not command.may_take_long:
+    if command.counts_own_work and not command.may_take_long:
         return []
     return [key for key, _ in command.used_keys(arguments[:MAX_MEASURED_KEYS])]

@@ -16,6 +16,7 @@ from quorate.kv.query import Query
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.connections.encoded_calls import EncodedCalls
 from quorate.node.connections.requests import Read, Write
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string
@@ -207,7 +208,7 @@ class TransactionState:
         """
         match name, self.queue:
             case "multi", None:
-                self.queue = Queue(is_supported=level > 1)
+                self.queue = Queue(is_supported=level >= Since.TRANSACTIONS)
                 return OK
             case "multi", _:
                 raise CommandError("MULTI calls can not be nested")

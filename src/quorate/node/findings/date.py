@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from quorate.node.findings.definition import Family, Occurrence
 from quorate.node.findings.durations import format_duration
+from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
-from quorate.replica.calendar import CORRECTION_LEVEL
 
 DATE = Family()
 
@@ -53,14 +53,14 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
         return
     action = ""
     if ahead_ms < 0:
-        or_correct = " or `quorate date --correct`" if status.level >= CORRECTION_LEVEL else ""
+        or_correct = " or `quorate date --correct`" if status.level >= Since.DATE_CORRECTION else ""
         action = (
             f"if the clocks are right, run `quorate date --advance`{or_correct}; else set them. "
             "`quorate date` says what becomes of the keys"
         )
-    elif status.level < CORRECTION_LEVEL:
+    elif status.level < Since.DATE_CORRECTION:
         action = (
-            f"if the clocks are right, the cluster needs level {CORRECTION_LEVEL} for a "
+            f"if the clocks are right, the cluster needs level {Since.DATE_CORRECTION} for a "
             "correction, and `quorate date` says how; else set them"
         )
     yield Occurrence(

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.node.findings.definition import Family, Occurrence
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
+from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 from quorate.wire.resp_limits import MIB
 
@@ -29,7 +29,7 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
     if is_safe or not status.memory_bytes or status.is_replaying:
         return
     cause = f"maxmemory is {limit // MIB}mb" if limit else "the cluster has no maxmemory"
-    first = "raise the cluster's level, then " if status.level < COLLECTIONS_LEVEL else ""
+    first = "raise the cluster's level, then " if status.level < Since.MAX_MEMORY else ""
     other = ", or give the node more memory" if limit or status.data_bytes > safe else ""
     yield Occurrence(
         f"writes can fill its {status.memory_bytes // MIB} MiB and end it, because {cause}",

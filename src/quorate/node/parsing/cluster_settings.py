@@ -2,7 +2,6 @@
 
 import re
 
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.entries import (
     GREATEST_COMPARE_PERIOD_S,
@@ -11,13 +10,14 @@ from quorate.kv.formats.entries import (
     SetMaxMemory,
     SetMaxWork,
 )
-from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS, WORK_LEVEL
+from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.protocol.integers import MAX_INTEGER, is_integer
+from quorate.protocol.levels import Since
 
 _LEVELS = {
-    b"maxmemory": COLLECTIONS_LEVEL,
-    b"max-work-ms": WORK_LEVEL,
-    b"compare-period-s": WORK_LEVEL,
+    b"maxmemory": Since.MAX_MEMORY,
+    b"max-work-ms": Since.WORK_CEILING,
+    b"compare-period-s": Since.COMPARISON,
 }
 _UNITS = {
     b"": 1,

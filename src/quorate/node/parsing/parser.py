@@ -12,9 +12,8 @@ import msgspec
 
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv import catalogue
-from quorate.kv.acl.users import DEFAULT_ID, USERS_LEVEL
+from quorate.kv.acl.users import DEFAULT_ID
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.entries import Transaction, Watched, encode_request
@@ -22,7 +21,6 @@ from quorate.kv.query import Query, read
 from quorate.kv.table.definition import ALWAYS, Command, Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.transactions import TRANSACTED
-from quorate.kv.work import WORK_LEVEL
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connections.encoded_calls import (
     MOVING_WRITES,
@@ -46,6 +44,7 @@ from quorate.node.connections.transactions import MANY_READ_ARGUMENTS
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.cluster_settings import parse_setting
 from quorate.node.parsing.missing_commands import BLOCKING_COMMANDS
+from quorate.protocol.levels import Since
 from quorate.slices import in_parts, pause_point
 from quorate.wire.resp_limits import (
     ARGUMENT_BYTES,
@@ -57,7 +56,6 @@ from quorate.wire.resp_limits import (
 
 Arguments = list[bytes]
 
-BATCHES_LEVEL = 6
 MAX_TOKEN = 2**31 - 1
 
 CONNECTION = Family("connection")
@@ -85,7 +83,7 @@ SERVER.add(
     "ACL subcommand [argument ...]",
     "admin noscript",
     "Users and their permissions.",
-    level=USERS_LEVEL,
+    level=Since.USERS,
     subcommands={
         "cat genpass help whoami": "",
         "deluser dryrun getuser list load log save setuser users": "admin",
@@ -164,20 +162,28 @@ QUORATE.add(
     "QUORATE.BATCH session token seq length command [argument ...]",
     "write",
     "Commands of a session, in order and each at most once.",
-    level=BATCHES_LEVEL,
+    level=Since.BATCH_SESSIONS,
 )
 QUORATE.add(
-    "QUORATE.BUSY", "loading stale", "Whether long commands keep this node busy.", level=WORK_LEVEL
+    "QUORATE.BUSY",
+    "loading stale",
+    "Whether long commands keep this node busy.",
+    level=Since.WORK_CEILING,
 )
 QUORATE.add(
-    "QUORATE.CLUSTER", "loading stale", "The cluster's id and its servers.", level=BATCHES_LEVEL
+    "QUORATE.CLUSTER",
+    "loading stale",
+    "The cluster's id and its servers.",
+    level=Since.BATCH_SESSIONS,
 )
-QUORATE.add("QUORATE.OPEN token", "write", "Opens a session for batches.", level=BATCHES_LEVEL)
+QUORATE.add(
+    "QUORATE.OPEN token", "write", "Opens a session for batches.", level=Since.BATCH_SESSIONS
+)
 QUORATE.add(
     "QUORATE.WATCH key [key ...]",
     "readonly",
     "What QUORATE.EXEC needs to watch keys of any type.",
-    level=BATCHES_LEVEL,
+    level=Since.BATCH_SESSIONS,
 )
 QUORATE.add(
     "QUORATE.EXEC watched [argument ...]",
@@ -221,7 +227,7 @@ QUORATE.add(
     "QUORATE.TYPE key [key ...]",
     "readonly",
     "The types of keys, and an index for QUORATE.EXEC.",
-    level=COLLECTIONS_LEVEL,
+    level=Since.COLLECTIONS,
     keys="-",
 )
 
@@ -289,7 +295,7 @@ def find_command(arguments: Arguments, level: int) -> Command:
     if command is None:
         if isinstance(arguments, RefusedRequest):
             raise CommandError(arguments.reason)
-        if name in BLOCKING_COMMANDS and level >= COLLECTIONS_LEVEL:
+        if name in BLOCKING_COMMANDS and level >= Since.COLLECTIONS:
             raise CommandError(
                 f"unknown command '{printable(arguments[0])}': commands that wait for an element "
                 f"are not supported. Repeat {name[1:].decode()} after a pause instead"
@@ -335,18 +341,18 @@ class Parser:
         limits = self._limits
         self.level = level
         self._max_value_bytes = (
-            limits.max_value_bytes if level == 1 else limits.max_large_value_bytes
+            limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
         )
         self._shortest_limit = min(limits.max_key_bytes, self._max_value_bytes)
         self._max_reply_bytes = limits.max_reply_bytes
         self.large_limits: LargeRequestLimits | None = None
-        if level > 1:
+        if level >= Since.LARGE_VALUES:
             self.large_limits = msgspec.structs.replace(
                 limits.large_request,
                 max_argument_bytes=max(limits.max_key_bytes, limits.max_large_value_bytes),
                 max_arguments=(
                     limits.max_arguments
-                    if level >= WORK_LEVEL
+                    if level >= Since.WORK_CEILING
                     else limits.large_request.max_arguments
                 ),
             )
@@ -445,7 +451,7 @@ class Parser:
         self._check_length(state.transactions.length + 1)
         self._check_memory(size)
         self._check_sizes(command, arguments)
-        if self.level >= WORK_LEVEL:
+        if self.level >= Since.LONG_TRANSACTIONS:
             added = (
                 size - state.transactions.size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(arguments)
             )
@@ -454,17 +460,17 @@ class Parser:
 
     def check_watched(self, size: int) -> None:
         """Raises `CommandError` if watched keys of this size are too many for a transaction."""
-        if self.level >= WORK_LEVEL:
+        if self.level >= Since.LONG_TRANSACTIONS:
             self._check_encoded(size)
 
     def _check_length(self, commands: int) -> None:
         most = self._limits.transaction_commands
-        if commands > most and self.level < WORK_LEVEL:
+        if commands > most and self.level < Since.LONG_TRANSACTIONS:
             raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
 
     def _check_memory(self, size: int) -> None:
         """Checks the memory that a transaction takes while it is executed."""
-        if self.level < WORK_LEVEL:
+        if self.level < Since.LONG_TRANSACTIONS:
             self._check_encoded(size)
         elif size > self._limits.transaction_bytes:
             limit = self._limits.transaction_bytes
@@ -533,7 +539,7 @@ class Parser:
             call = arguments[begin + 1 : end]
             count += 1
             self._check_length(count)
-            if self.level >= WORK_LEVEL:
+            if self.level >= Since.LONG_TRANSACTIONS:
                 size += pending_bytes(call)
                 self._check_memory(size)
             self._check_sizes(self._transacted(call, database), call)
@@ -544,7 +550,7 @@ class Parser:
 
     def _check(self, command: Command, arguments: Arguments, size: int) -> None:
         """Checks the options of a command on the data, and the sizes of its arguments."""
-        if self.level == 1 and is_set_with_options(arguments):
+        if self.level < Since.LOGGED_COMMANDS and is_set_with_options(arguments):
             raise CommandError("syntax error")
         if len(arguments) != command.syntax.plain_length:
             command.syntax.parse(arguments)
@@ -594,7 +600,7 @@ class Parser:
             cost_keys = cost_keys_of(command, write)
         else:
             raise CommandError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
-        if seq <= acked and self.level >= USERS_LEVEL:
+        if seq <= acked and self.level >= Since.USERS:
             encoded, returned = b"", None  # never executed, and not checked for permissions
         submission = Submission(session, acked, seq, (encoded,), session_owner(state))
         return SessionOperation(

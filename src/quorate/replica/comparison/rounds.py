@@ -4,9 +4,6 @@ import enum
 
 import msgspec
 
-COMPARISON_LEVEL = 7
-"""From this level on the log may hold such entries."""
-
 REPEAT = b"\1"
 """The data of an entry that repeats a round, which a node has left out for a snapshot."""
 

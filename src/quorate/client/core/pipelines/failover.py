@@ -15,7 +15,7 @@ from quorate.client.core.pipelines.steps import (
     Steps,
     Words,
 )
-from quorate.node.parsing.parser import BATCHES_LEVEL
+from quorate.protocol.levels import Since
 from quorate.wire.cluster_identity import (
     IDENTITY_COMMAND,
     is_of_earlier_release,
@@ -37,8 +37,8 @@ _BUSY = (
 )
 """With more than their codes, which the error of a script may have too."""
 _TOO_OLD = (
-    f"this client needs a Quorate cluster of level {BATCHES_LEVEL} or later: upgrade all nodes, "
-    "and run `quorate member raise-level`"
+    f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
+    "nodes, and run `quorate member raise-level`"
 )
 
 

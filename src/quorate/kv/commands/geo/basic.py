@@ -7,7 +7,6 @@ from quorate.kv.commands.geo.areas import distance_m
 from quorate.kv.commands.geo.geohash import position_of, score_at, standard_geohash
 from quorate.kv.commands.geo.options import parse_position, parse_unit_m
 from quorate.kv.commands.sorted_sets.basic import zadd
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -17,7 +16,7 @@ from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.slices import in_parts, pause_point
 
 GEO = Family("geo", "Positions on the earth")
-geo_command = partial(GEO.command, level=COLLECTIONS_LEVEL, is_raw=True)
+geo_command = partial(GEO.command, level=5, counts_own_work=True, is_raw=True)
 
 POSITION_STEPS = 30
 """To turn a position from text into a score, or back."""
@@ -40,8 +39,8 @@ def position_reply(score: float) -> Reply:
 def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
     """Yields the score of each member, with pause points."""
     places = context.collection(key, SortedSet)
-    context.spend(POSITION_STEPS * len(members))
-    context.spend_from_level_7(FURTHER_POSITION_STEPS * len(members))
+    context.spend_always(POSITION_STEPS * len(members))
+    context.spend(FURTHER_POSITION_STEPS * len(members))
     context.check_reply(POSITION_BYTES * len(members))
     for part in in_parts(members, POSITIONS_PER_PART):
         yield from map(places.get, part)
@@ -53,8 +52,8 @@ def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterato
     "Adds members with positions to a sorted set, or moves them. Answers how many of them are new.",
 )
 def geoadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    context.spend(POSITION_STEPS * len(arguments) // 3)
-    context.spend_from_level_7(FURTHER_POSITION_STEPS * len(arguments) // 3)
+    context.spend_always(POSITION_STEPS * len(arguments) // 3)
+    context.spend(FURTHER_POSITION_STEPS * len(arguments) // 3)
     first, options = 0, set()
     while first < len(arguments) and (option := arguments[first].upper()) in {b"NX", b"XX", b"CH"}:
         pause_point()

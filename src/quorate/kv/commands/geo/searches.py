@@ -68,7 +68,7 @@ def _search_in(
     context: Context, key: bytes, arguments: tuple[bytes, ...], destination: bytes | None = None
 ) -> Search:
     """Returns a search that has yet to parse these words."""
-    context.spend_from_level_7(_AREA_STEPS + _WORD_STEPS * len(arguments))
+    context.spend(_AREA_STEPS + _WORD_STEPS * len(arguments))
     return Search(context.collection(key, SortedSet), destination)
 
 
@@ -77,7 +77,7 @@ def _ranks(context: Context, places: SortedSet, area: Area) -> Iterator[tuple[in
     cells = area.cells()[::-1]
     while cells:
         cell = cells.pop()
-        context.spend(_CELL_STEPS)
+        context.spend_always(_CELL_STEPS)
         start, stop = map(places.rank, cell.scores)
         if start == stop or not area.may_overlap(cell):
             continue
@@ -112,7 +112,7 @@ def _run(context: Context, search: Search) -> Reply:
         found = [*matches]
     if search.destination is None:
         return _answer(context, search, found)
-    context.spend((_SORT_STEPS + STORE_STEPS) * len(found))
+    context.spend_always((_SORT_STEPS + STORE_STEPS) * len(found))
     scores = {
         member: distance_m / search.unit_m if search.stores_distances else score
         for distance_m, member, score in _taken(found)
@@ -127,7 +127,7 @@ def _first_by_distance(
     key = _negated_distance if is_descending else itemgetter(0)
     found: list[_Match] = []
     while more := [*islice(matches, max(count, PART_ITEMS))]:
-        context.spend_from_level_7(_FURTHER_STEPS * len(more))
+        context.spend(_FURTHER_STEPS * len(more))
         found = sorted_in_parts(found + more, key=key)
         del found[count:]
     return found
@@ -154,8 +154,8 @@ def _answer(context: Context, search: Search, found: list[_Match]) -> Reply:
     has_positions = b"WITHCOORD" in search.given
     if has_positions and context.counts_all_work:
         context.check_reply(size + _ROW_BYTES * len(found))
-    context.spend(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
-    context.spend_from_level_7(len(found) * FURTHER_POSITION_STEPS * has_positions)
+    context.spend_always(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
+    context.spend(len(found) * FURTHER_POSITION_STEPS * has_positions)
     rows: list[Reply] = []
     for distance_m, member, score in _taken(found):
         row: list[Reply] = [member]

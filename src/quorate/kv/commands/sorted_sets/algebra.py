@@ -73,7 +73,7 @@ class _Operation:
             raise CommandError(f"at least 1 input key is needed for '{name}' command")
         if count >= len(arguments):
             raise syntax_error()
-        context.spend(len(arguments) * KEY_STEPS)
+        context.spend_always(len(arguments) * KEY_STEPS)
         self._context = context
         self._destination = destination
         self._result: _Scores = Keyed()
@@ -104,12 +104,14 @@ class _Operation:
             raise syntax_error()
 
     def _pay_for_reading(self, value: Keyed[Any]) -> None:
-        self._context.spend(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
-        self._context.spend_from_level_7(len(value) * _GATHER_STEPS)
+        self._context.spend_always(len(value) * _READ_STEPS + value.content_bytes // BYTES_PER_STEP)
+        self._context.spend(len(value) * _GATHER_STEPS)
 
     def _pay_for_looking_up(self, result: _Scores) -> None:
-        self._context.spend(len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP)
-        self._context.spend_from_level_7(len(result) * _GATHER_STEPS)
+        self._context.spend_always(
+            len(result) * _LOOKUP_STEPS + result.content_bytes // BYTES_PER_STEP
+        )
+        self._context.spend(len(result) * _GATHER_STEPS)
 
     def _combine(self, total: float, score: float) -> float:
         # The weight is applied in another loop: a compiler may fuse `a * b + c`, with one rounding.
@@ -193,12 +195,10 @@ class _Operation:
         numbers = inputs.smallest_first()
         first, others = inputs.at(numbers[0]), numbers[1:]
         if first.is_hashed:  # its first bucket is put in order
-            self._context.spend_from_level_7(
-                order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS)
-            )
+            self._context.spend(order_steps(first) * BUCKET_KEYS // max(len(first), BUCKET_KEYS))
         for member in _in_order(first):
             steps = _LOOKUP_STEPS + len(member) // BYTES_PER_STEP
-            self._context.spend(_SORT_STEPS + len(numbers) * steps)
+            self._context.spend_always(_SORT_STEPS + len(numbers) * steps)
             count += all(inputs.at(number).get(member) is not None for number in others)
             if count == self._limit:
                 break
@@ -206,14 +206,14 @@ class _Operation:
 
     def _reply(self, result: _Scores) -> Reply:
         steps = SCORED_STEPS if self._has_scores else MEMBER_STEPS
-        self._context.spend(len(result) * (_SORT_STEPS + steps))
+        self._context.spend_always(len(result) * (_SORT_STEPS + steps))
         self._context.check_reply(result.content_bytes)
         members = members_of(self._entries(result))
         # A score of the result may be -0, unlike that of an entry.
         return pairs_of(members, result.get) if self._has_scores else members
 
     def _store(self, destination: bytes, result: _Scores) -> int:
-        self._context.spend(len(result) * (_SORT_STEPS + STORE_STEPS))
+        self._context.spend_always(len(result) * (_SORT_STEPS + STORE_STEPS))
         size = SortedSet().size_for(len(result), result.content_bytes)
         check_replacement(self._context, destination, size)  # before the entries take their memory
         entries = self._entries(result)
@@ -221,7 +221,7 @@ class _Operation:
         return store(self._context, destination, entries)
 
     def _entries(self, result: _Scores) -> list[bytes]:
-        self._context.spend_from_level_7(result.content_bytes // _SORTED_PER_STEP)
+        self._context.spend(result.content_bytes // _SORTED_PER_STEP)
         return entries_in(result)
 
 

@@ -19,7 +19,7 @@ from quorate.kv.commands.sorted_sets.results import (
     SEARCH_STEPS,
     pairs_of,
 )
-from quorate.kv.data.collection import COLLECTIONS_LEVEL, total_length
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
@@ -31,7 +31,7 @@ from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")
-command = partial(SORTED_SETS.command, level=COLLECTIONS_LEVEL, is_raw=True)
+command = partial(SORTED_SETS.command, level=5, counts_own_work=True, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
 """To add, move or remove one member by its name."""
@@ -83,7 +83,7 @@ def _parse_additions(
     context: Context, arguments: tuple[bytes, ...]
 ) -> tuple[int, list[float], list[bytes]]:
     """Returns options, scores and members."""
-    context.spend(len(arguments) // 2 * _CHANGE_STEPS)
+    context.spend_always(len(arguments) // 2 * _CHANGE_STEPS)
     options = first = 0
     while first < len(arguments) and (option := _OPTIONS.get(arguments[first].upper(), 0)):
         options |= option
@@ -100,7 +100,7 @@ def _parse_additions(
         for position in range(0, len(part), 2):
             text, member = part[position], part[position + 1]
             if len(text) > _USUAL_SCORE_BYTES:
-                context.spend_from_level_7(len(text) // _PARSED_PER_STEP)
+                context.spend(len(text) // _PARSED_PER_STEP)
             score = parse_double(text)
             if score is None:
                 raise CommandError("value is not a valid float")
@@ -161,7 +161,7 @@ def zincrby(context: Context, key: bytes, increment: bytes, member: bytes) -> Re
 )
 def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
-    context.spend(len(members) * _CHANGE_STEPS)
+    context.spend_always(len(members) * _CHANGE_STEPS)
     pay_for_changes(context, value, len(members), total_length(members))
     if not has_any(value, members):
         return 0
@@ -191,7 +191,7 @@ def zscore(context: Context, key: bytes, member: bytes) -> Reply:
 )
 def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
     value = context.collection(key, SortedSet)
-    context.spend(len(members) * SCORED_STEPS)
+    context.spend_always(len(members) * SCORED_STEPS)
     scores: list[float | None] = []
     for part in string_parts(members):
         scores += [value.get(member) for member in part]
@@ -228,7 +228,7 @@ def _rank(
     score = value.get(member)
     if score is None:
         return NULL_ARRAY if options else None
-    context.spend_from_level_7(SEARCH_STEPS + len(member) // BYTES_PER_STEP)
+    context.spend(SEARCH_STEPS + len(member) // BYTES_PER_STEP)
     rank = value.rank(score, member)
     if is_reversed:
         rank = len(value) - 1 - rank
@@ -250,7 +250,7 @@ def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
     context.check_reply(length)
     if not has_scores:
         return members
-    context.spend(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
+    context.spend_always(len(members) * SCORED_STEPS + length // BYTES_PER_STEP)
     return pairs_of(members, value.get)
 
 

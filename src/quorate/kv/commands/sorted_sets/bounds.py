@@ -18,7 +18,7 @@ class Bounds:
 
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         """Returns the first rank in the range and the first behind it; equal if it is empty."""
-        context.spend_from_level_7(SEARCH_STEPS)
+        context.spend(SEARCH_STEPS)
         return self._ranks(value)
 
     def _ranks(self, value: SortedSet) -> tuple[int, int]:
@@ -72,7 +72,7 @@ class MemberBounds(Bounds):
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         # Each step of a search may copy and compare as many bytes as its bound has.
         each = _PROBE_STEPS + (len(self._low) + len(self._high)) // BYTES_PER_STEP
-        context.spend_from_level_7(each * len(value).bit_length())
+        context.spend(each * len(value).bit_length())
         return super().find(context, value)
 
     def _ranks(self, value: SortedSet) -> tuple[int, int]:

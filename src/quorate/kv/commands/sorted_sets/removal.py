@@ -118,7 +118,7 @@ def zpopmax(context: Context, key: bytes, *counts: bytes) -> Reply:
 )
 def zmpop(context: Context, *arguments: bytes) -> Reply:
     keys, is_lowest, count = parse_multi_pop(arguments, b"MIN", b"MAX")
-    context.spend(len(keys) * _KEY_STEPS)
+    context.spend_always(len(keys) * _KEY_STEPS)
     for part in string_parts(keys):
         for key in part:
             if entries := _pop(context, key, count, is_lowest=is_lowest):

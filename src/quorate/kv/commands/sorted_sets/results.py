@@ -24,9 +24,9 @@ def read_entries(
     context: Context, value: SortedSet, start: int, stop: int, steps: int
 ) -> list[bytes]:
     """Returns the entries from one rank to before another; spends `steps` for each, and bytes."""
-    context.spend((stop - start) * steps)
+    context.spend_always((stop - start) * steps)
     entries = value.entries(start, stop)
-    context.spend(total_length(entries) // BYTES_PER_STEP)
+    context.spend_always(total_length(entries) // BYTES_PER_STEP)
     return entries
 
 

@@ -47,7 +47,7 @@ def _pause_at(number: int) -> None:
 
 def strings_in(context: Context, keys: Sequence[bytes], *, is_strict: bool) -> list[String | None]:
     """Returns the string in each key, or None. Another type is an error if `is_strict`."""
-    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend(LOOKUP_STEPS * len(keys))
     strings: list[String | None] = []
     for number, key in enumerate(keys):
         _pause_at(number)
@@ -57,7 +57,7 @@ def strings_in(context: Context, keys: Sequence[bytes], *, is_strict: bool) -> l
         elif is_strict:
             raise wrong_type()
         else:
-            context.spend_from_level_7(UNPACK_STEPS)
+            context.spend(UNPACK_STEPS)
             strings.append(None)
     return strings
 
@@ -76,7 +76,7 @@ def as_reply(context: Context, strings: list[String | None]) -> list[bytes | Non
     """Returns the strings as bytes, unless they are too long for a reply."""
     length = length_of(strings)
     context.check_reply(length)
-    context.spend_from_level_7(length // COPIED_PER_STEP)
+    context.spend(length // COPIED_PER_STEP)
     reply: list[bytes | None] = []
     for number, string in enumerate(strings):
         _pause_at(number)
@@ -101,7 +101,7 @@ def lengthened(
     """
     added = length - (0 if old is None else len(old))
     if added > 0:
-        context.spend_from_level_7(added // COPIED_PER_STEP)
+        context.spend(added // COPIED_PER_STEP)
         check_room(context, key, length)
     return context.database.growing(key, length, parts)
 
@@ -110,7 +110,7 @@ def _set(context: Context, key: bytes, value: bytes, deadline_ms: int | None = N
     if len(value) > context.keyspace.max_value_bytes:
         raise context.keyspace.too_long()
     if deadline_ms is not None:
-        context.spend_from_level_7(DEADLINE_STEPS)
+        context.spend(DEADLINE_STEPS)
     check_room(context, key, len(value))
     context.database.set(key, value, deadline_ms)
     return OK
@@ -217,7 +217,7 @@ def _deadline(context: Context, options: Options, command: str) -> int | None:
 )
 def mset(context: Context, *pairs: bytes) -> Reply:
     database, count, size = context.database, len(pairs) // 2, 0
-    context.spend_from_level_7(CHANGE_STEPS * count)
+    context.spend(CHANGE_STEPS * count)
     for number in range(count):
         _pause_at(number)
         key, value = pairs[2 * number], pairs[2 * number + 1]
@@ -234,7 +234,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
 
 def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
     """Returns the computed memory of those keys that exist."""
-    context.spend(LOOKUP_STEPS * len(keys))
+    context.spend_always(LOOKUP_STEPS * len(keys))
     seen: set[bytes] = set()
     total = 0
     for part in in_parts(keys, KEYS_PER_PART):
@@ -301,7 +301,7 @@ def psetex(context: Context, key: bytes, milliseconds: int, value: bytes) -> Rep
     level=2,
 )
 def msetnx(context: Context, *pairs: bytes) -> Reply:
-    context.spend_from_level_7(LOOKUP_STEPS * len(pairs) // 2)
+    context.spend(LOOKUP_STEPS * len(pairs) // 2)
     for part in in_parts(pairs, 2 * KEYS_PER_PART):
         if any(context.database.get(key) is not None for key in part[::2]):
             return 0
@@ -362,7 +362,7 @@ def getex(context: Context, key: bytes) -> Reply:
         return None
     deadline_ms = _deadline(context, options, "getex")
     if options:
-        context.spend_from_level_7(DEADLINE_STEPS)
+        context.spend(DEADLINE_STEPS)
     reply = frozen(value)
     if deadline_ms is not None and deadline_ms <= context.time_ms:
         database.delete(key)

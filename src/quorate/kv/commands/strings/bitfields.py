@@ -95,7 +95,7 @@ def _field(context: Context, type_: bytes, offset: bytes) -> _Field:
 
 def _operations(context: Context, arguments: tuple[bytes, ...]) -> list[_Operation]:
     if context.counts_all_work:
-        context.spend(_WORD_STEPS * len(arguments))
+        context.spend_always(_WORD_STEPS * len(arguments))
         return [*_parse(context, arguments)]
     operations = [*islice(_parse(context, arguments), _LEVEL_3_MAX_OPERATIONS + 1)]
     if len(operations) > _LEVEL_3_MAX_OPERATIONS:

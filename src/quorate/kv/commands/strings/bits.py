@@ -47,7 +47,7 @@ def _check_old_limit(context: Context, size: int) -> None:
     if size > MAX_WORK:
         raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
     if context.is_scripted:
-        context.spend(size // _LEVEL_6_BYTES_PER_STEP)
+        context.spend_always(size // _LEVEL_6_BYTES_PER_STEP)
 
 
 def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
@@ -138,7 +138,7 @@ def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
         raise CommandError("syntax error")
     value = string_in(context, key) or b""
     start, end = _range(len(value), arguments)
-    context.spend_from_level_7(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
+    context.spend(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
     return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(context, start, end))
 
 
@@ -162,10 +162,10 @@ def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply
     skipped = _UNIFORM[bit == b"0"]
     for first, stop in _parts(context, start, end):
         size = (stop - first) // 8
-        context.spend_from_level_7(size // COPIED_PER_STEP)
+        context.spend(size // COPIED_PER_STEP)
         if value.startswith(skipped, first // 8):
             continue
-        context.spend_from_level_7(size // _CONVERTED_PER_STEP)
+        context.spend(size // _CONVERTED_PER_STEP)
         found = _bits(value, first, stop)
         if bit == b"0":
             found ^= (1 << stop - first) - 1
@@ -194,11 +194,11 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
     length = max(max(map(len, part), default=0) for part in in_parts(values))
     size = length_of(values)
     if context.counts_all_work:
-        context.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
+        context.spend_always(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
     else:
         _check_old_limit(context, size)
         if context.is_scripted:  # as if short strings were filled up
-            context.spend(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
+            context.spend_always(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
     if not length:
         context.database.delete(destination)
         return 0

@@ -91,7 +91,7 @@ def decrby(context: Context, key: bytes, decrement: int) -> Reply:
 def incrbyfloat(context: Context, key: bytes, number: bytes) -> Reply:
     database = context.database
     old = string_in(context, key)
-    context.spend_from_level_7(_FLOAT_STEPS)
+    context.spend(_FLOAT_STEPS)
     before = parse_float(b"0" if old is None else _beginning(old, LONGEST_FLOAT))
     total = format_float(add(before, parse_float(number)))
     check_room(context, key, len(total))

@@ -18,7 +18,6 @@ from quorate.kv.commands.strings.hyperloglog_format import (
     is_dense,
     raise_rank,
 )
-from quorate.kv.data.collection import COLLECTIONS_LEVEL
 from quorate.kv.data.values import String
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -26,7 +25,7 @@ from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 
 HYPERLOGLOGS = Family("hyperloglog", "HyperLogLogs")
-_command = partial(HYPERLOGLOGS.command, level=COLLECTIONS_LEVEL, is_raw=True)
+_command = partial(HYPERLOGLOGS.command, level=5, counts_own_work=True, is_raw=True)
 
 _ELEMENT_STEPS: Final = 12
 _HASHED_BYTES_PER_STEP: Final = 4
@@ -57,7 +56,7 @@ def _store(context: Context, key: bytes, string: bytes) -> None:
 
 def _union_of(context: Context, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
     """Returns the registers of the union, and whether all strings are sparse."""
-    context.spend_from_level_7(LOOKUP_STEPS * len(keys))
+    context.spend(LOOKUP_STEPS * len(keys))
     are_sparse = True
 
     def decoded() -> Iterator[bytes]:  # one at a time: each is far longer than its string may be
@@ -66,7 +65,7 @@ def _union_of(context: Context, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
             for key in part:
                 string = _hyperloglog_in(context, key)
                 if string is not None:
-                    context.spend(
+                    context.spend_always(
                         _DECODE_STEPS + (0 if is_dense(string) else 2 * _walk_steps(string))
                     )
                     are_sparse = are_sparse and not is_dense(string)
@@ -108,7 +107,7 @@ def _add_to_sparse(
                 if register_with_rank in seen:
                     continue
                 seen.add(register_with_rank)
-                context.spend(steps)
+                context.spend_always(steps)
             has_changed |= raise_rank(string, *register_with_rank)
     if has_changed:
         _store(context, key, bytes(string))
@@ -122,7 +121,7 @@ def _add_to_sparse(
 )
 def pfadd(context: Context, key: bytes, *elements: bytes) -> Reply:
     old = _hyperloglog_in(context, key)
-    context.spend(
+    context.spend_always(
         _ELEMENT_STEPS * len(elements) + sum(map(len, elements)) // _HASHED_BYTES_PER_STEP
     )
     if old is not None and is_dense(old):
@@ -142,7 +141,7 @@ def pfcount(context: Context, *keys: bytes) -> Reply:
         known = 0 if string is None else cached_estimate(string)
         if known is not None:
             return known
-    context.spend(_ESTIMATE_STEPS)
+    context.spend_always(_ESTIMATE_STEPS)
     return estimate(_union_of(context, keys)[0])
 
 
@@ -154,7 +153,7 @@ def pfcount(context: Context, *keys: bytes) -> Reply:
 )
 def pfmerge(context: Context, *keys: bytes) -> Reply:
     registers, are_sparse = _union_of(context, keys)
-    context.spend(_ENCODE_SPARSE_STEPS if are_sparse else _DECODE_STEPS)
+    context.spend_always(_ENCODE_SPARSE_STEPS if are_sparse else _DECODE_STEPS)
     old = string_in(context, keys[0]) or EMPTY
     _store(context, keys[0], encode(registers, old, may_be_sparse=are_sparse))
     return OK

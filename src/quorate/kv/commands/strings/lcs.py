@@ -71,9 +71,7 @@ def _pay(context: Context, one: int, other: int) -> None:
     elif one * other > _MAX_CELLS:
         raise CommandError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
     letter_steps = min(256, one, other) * (_LETTER_STEPS + other // _TRANSLATED_PER_STEP)
-    context.spend_from_level_7(
-        _BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps
-    )
+    context.spend(_BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps)
 
 
 def lcs_work(one: int, other: int) -> int:

@@ -22,11 +22,12 @@ from quorate.node.cluster.comparison.report import (
 )
 from quorate.node.cluster.comparison.schedule import Schedule
 from quorate.protocol.comparison_status import ComparisonStatus, DifferenceStatus
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import ReplicaReport
 from quorate.raft.ready import Envelope
-from quorate.replica.comparison.rounds import COMPARISON_LEVEL, Round
+from quorate.replica.comparison.rounds import Round
 from quorate.replica.replica import Replica
 from quorate.storage.identity import Identity
 
@@ -140,7 +141,7 @@ class Comparer:
         state, configuration = self._replica.state, self._raft.configuration
         has_others = len(configuration.members) > 1 and configuration.member(self._raft.me)
         machine = state.machine
-        if state.level >= COMPARISON_LEVEL and has_others and isinstance(machine, KeyValueMachine):
+        if state.level >= Since.COMPARISON and has_others and isinstance(machine, KeyValueMachine):
             return machine.compare_period_s
         return 0
 

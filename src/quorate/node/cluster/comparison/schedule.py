@@ -8,8 +8,9 @@ from collections.abc import Sequence
 
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
-from quorate.replica.comparison.rounds import COMPARISON_LEVEL, Round, RoundState
+from quorate.replica.comparison.rounds import Round, RoundState
 from quorate.replica.replica import Replica
 
 MAX_ROUND_MS = 600_000
@@ -65,9 +66,9 @@ class Schedule:
             raise CommandError("the cluster has one member, so there is nothing to compare")
         if self._is_busy(rounds, now):
             raise CommandError("a comparison or a change of leader is under way", code="TRYAGAIN")
-        if self._replica.state.level < COMPARISON_LEVEL:
+        if self._replica.state.level < Since.COMPARISON:
             raise CommandError(
-                f"comparing contents needs level {COMPARISON_LEVEL}, and this cluster has an "
+                f"comparing contents needs level {Since.COMPARISON}, and this cluster has an "
                 "earlier one: see `quorate upgrade`"
             )
         self._propose(now, is_repeat=False)
@@ -100,6 +101,6 @@ class Schedule:
         return now - self._restarted_at >= period_ms * 1000 // _SHARE_AFTER_RESTART
 
     def _propose(self, now: int, *, is_repeat: bool) -> None:
-        if self._replica.state.level >= COMPARISON_LEVEL:
+        if self._replica.state.level >= Since.COMPARISON:
             self._replica.begin_round(now, is_repeat=is_repeat)
             self._proposed = (self._raft.current_term, self._raft.last_index)

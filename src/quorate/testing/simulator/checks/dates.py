@@ -13,6 +13,7 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.node.node import Node
+from quorate.protocol.levels import Since
 from quorate.raft.entry import EntryKind
 from quorate.replica.replica import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.errors import HistoryError, InvariantError
@@ -110,7 +111,7 @@ class Dates:
             node = server.node
             if node is None:
                 continue
-            if node.state.last_applied > self._last_applied and node.state.level > 1:
+            if node.state.last_applied > self._last_applied and node.state.level >= Since.DATES:
                 self._applied(node)
                 if server is self._leader and _is_slow_no_op(server, node, self._last_applied):
                     self._held_up_at = self._scheduler.now
@@ -222,7 +223,9 @@ def _is_in_charge(node: Node) -> bool:
     """Whether a leader has executed everything up to its first entry."""
     state, raft = node.state, node.raft
     return (
-        state.level > 1 and raft.has_committed_in_term and state.last_applied == raft.commit_index
+        state.level >= Since.DATES
+        and raft.has_committed_in_term
+        and state.last_applied == raft.commit_index
     )
 
 

@@ -5,7 +5,7 @@ So they go on without a failed call when the cluster gets that password.
 
 from collections.abc import Callable
 
-from quorate.kv.acl.users import USERS_LEVEL
+from quorate.protocol.levels import Since
 from quorate.storage import users_file
 from quorate.testing.simulator.checks.user_history import ADMIN_PASSWORD
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -32,9 +32,9 @@ class AdminLogins:
         """Whether a server has learnt that the cluster has the level of users."""
         server = self._server_at(address)
         node = server.node
-        if node is None or node.gateway.level < USERS_LEVEL:
+        if node is None or node.gateway.level < Since.USERS:
             return False
-        return node.state.level >= USERS_LEVEL or users_file.FILE_NAME in server.disk.files.names()
+        return node.state.level >= Since.USERS or users_file.FILE_NAME in server.disk.files.names()
 
     def dial(self, address: str, client: StreamClient) -> Stream:
         stream = _LoggingIn(address, client, self._dial).stream

@@ -1,0 +1,65 @@
+"""Feature levels, and the rules that each one adds.
+
+A *feature level* is a number that stands for everything that an entry of the log can mean. An entry
+sets it, and each later entry is applied by its rules, so nodes of different releases keep equal
+states. What an entry does at a released level never changes: a change is a rule of a new level.
+
+Code asks for a rule by its name, as in `level >= Since.USERS`. A command names the level that adds
+it in its own definition. `wire.announcement` says which levels are released.
+"""
+
+from typing import Final
+
+
+class Since:
+    """The feature level from which each rule holds."""
+
+    LOGGED_COMMANDS: Final = 2
+    """An entry may hold any command with its arguments. Level 1 has four writes and own formats."""
+    DATES: Final = 2
+    """Entries have a Unix time, and keys can expire."""
+    DATABASES: Final = 2
+    """There are 16 databases in place of one."""
+    TRANSACTIONS: Final = 2
+    """`MULTI`, `EXEC` and `WATCH`."""
+    LARGE_VALUES: Final = 2
+    """Values have up to 64 MiB, and no request times out while a large entry is replicated."""
+    STORED_REPLY_LIMIT: Final = 2
+    """The replies that all sessions keep have a common limit."""
+
+    BITFIELDS: Final = 3
+    """`BITFIELD`. Level 3 only adds commands."""
+
+    USERS: Final = 4
+    """There are more users than `default`, and each entry is checked for its user's permissions."""
+
+    COLLECTIONS: Final = 5
+    """Lists, sets, sorted sets and all commands on hashes."""
+    MAX_MEMORY: Final = 5
+    """`maxmemory` refuses writes."""
+    ENTRY_WORK_LIMIT: Final = 5
+    """After much work, the remaining commands of an entry are postponed."""
+    OLDEST_WRITES: Final = 5
+    """A session's oldest open write is executed even if its stored replies are at their limit."""
+
+    SCRIPTS: Final = 6
+    """Lua scripts and functions."""
+    BATCH_SESSIONS: Final = 6
+    """Clients open sessions that execute pipelines in order."""
+
+    WORK_CEILING: Final = 7
+    """All work is counted, and `max-work-ms` replaces the caps of single commands."""
+    LONG_TRANSACTIONS: Final = 7
+    """Memory and work limit a transaction, not its length, and it is undone at a limit."""
+    MEMORY_MARGIN: Final = 7
+    """No command takes the data beyond a margin above `maxmemory`."""
+    FITTED_MEMORY: Final = 7
+    """`maxmemory` has a default from the nodes' memory, and the limits on replies follow it."""
+    STRING_PARTS: Final = 7
+    """A snapshot holds a long string in parts."""
+    DATE_CORRECTION: Final = 7
+    """An operator can correct the cluster's Unix time."""
+    COMPARISON: Final = 7
+    """Nodes compare their contents at entries of the log."""
+    CLUSTER_IDENTITY: Final = 7
+    """Every cluster has an identity, and every node knows it."""
