@@ -35,5 +35,5 @@ def test_package_runs_as_command():
 
 
 def test_each_dependency_has_a_lowest_version():
-    script = Path(__file__).parent.with_name("scripts") / "lowest_versions"
+    script = Path(__file__).parents[2] / "scripts/lowest_versions"
     assert "lupa==2.8" in run_python(script).split()

@@ -17,10 +17,10 @@ checks that the scenarios notice the failures.
  8. A crash comes between applying and recording what was applied: test_failover.py
  9. A node is restarted while it loads a snapshot: test_snapshot_load.py,
     simulation/test_snapshot_cycle.py
-10. A full disk is freed again: test_full_disk.py, runtime/test_server.py
+10. A full disk is freed again: test_full_disk.py, server/test_server.py
 11. A vote is torn: test_torn_vote.py, storage/test_wal_crash.py
 12. Two nodes are started with the same id (moby/swarmkit#1148, logcabin/logcabin#195):
-    integration/test_node_identity.py, integration/test_bad_peers.py
+    integration/test_node_identity.py, integration/security/test_bad_peers.py
 13. A node is started with another cluster's data: test_other_cluster.py
 14. The wall clock of the leader jumps a year ahead: test_clocks.py, test_wall_clock.py
 """

@@ -75,8 +75,8 @@ def test_no_module_reads_the_wall_clock():
         ("testing/torture/command.py", "from datetime"),
         # For the dates of certificates.
         *{
-            (f"runtime/{name}.py", "from datetime")
-            for name in ("authority", "certificate_statuses")
+            (f"runtime/tls/{name}.py", "from datetime")
+            for name in ("certificate_authority", "certificate_statuses")
         },
         ("node/findings/files.py", "from datetime"),
         ("admin/certificate_expiry.py", "from datetime"),
