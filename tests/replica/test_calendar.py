@@ -103,7 +103,7 @@ def test_expired_keys_that_are_not_freed_stay_gone():
     log.write("EVAL", "for i = 1, 1000 do redis.call('SET', i, 'v', 'PX', 10) end", 0)
     log.wait(10)
     correct(log)
-    assert log.state.machine.expired_keys < 1000
+    assert log.state.machine.figures(is_entry_open=False).expired_keys < 1000
     assert log.read("DBSIZE") == 0
 
 

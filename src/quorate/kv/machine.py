@@ -4,15 +4,16 @@ Its state depends only on the entries that were applied. Each entry is executed 
 level in force there, so that old entries keep their meaning. Level 1 is in `level1`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
 
 from quorate.kv import transaction_budget, transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
-from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.events import Event, SettingsChanged
 from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
@@ -66,7 +67,6 @@ class KeyValueMachine:
         users: as of the last entry; read-only.
         entry_steps: the work of the present entry so far; read-only.
         is_entry_spent: see `LeveledMachine`; read-only.
-        script_notes: what scripts have left for the node.
     """
 
     def __init__(
@@ -77,7 +77,6 @@ class KeyValueMachine:
     ) -> None:
         self.dropped_reply = DROPPED_REPLY
         self._keyspace = Keyspace(max_value_bytes)
-        self.script_notes = self._keyspace.scripts.notes
         self._level = 1
         self._position = 0  # of the last command in its entry
         self.entry_steps = 0
@@ -208,6 +207,7 @@ class KeyValueMachine:
             self._keyspace.max_work_ms = change.time_ms
         elif isinstance(change, SetComparePeriod):
             self._keyspace.compare_period_s = change.period_s
+            self._report_settings()
         else:
             self._keyspace.max_memory = change.size
             self._keyspace.is_max_memory_chosen = self._level >= Since.WORK_CEILING
@@ -229,6 +229,10 @@ class KeyValueMachine:
         self.users = users
         self._unrestricted = users.unrestricted
         self._trusts_anonymous = ANONYMOUS in self._unrestricted
+        self._keyspace.events.add(UsersChanged(users))
+
+    def _report_settings(self) -> None:
+        self._keyspace.events.add(SettingsChanged(self._keyspace.compare_period_s))
 
     def _must_check(self, user: str) -> bool:
         return user not in self._unrestricted and self._level >= Since.USERS
@@ -367,6 +371,18 @@ class KeyValueMachine:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
+    # ------------------------------------------------------------------ for the node
+
+    def listen(self) -> None:
+        """Keeps events from now on. The first ones report the present users and settings."""
+        self._keyspace.events.has_listener = True
+        self._keyspace.events.add(UsersChanged(self.users))
+        self._report_settings()
+
+    def take_events(self) -> Sequence[Event]:
+        """Returns the events since the last call, also while an entry is paused."""
+        return self._keyspace.events.take()
+
     def figures(self, *, is_entry_open: bool) -> Figures:
         """Describes the data. Unlike a query, it may be called while an entry or a read is paused.
 
@@ -376,10 +392,17 @@ class KeyValueMachine:
         keyspace = self._keyspace
         if is_entry_open:
             counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
-            return Figures(counts, *self._noted_totals, self.compare_period_s)
+            return Figures(
+                counts, *self._noted_totals, keyspace.compare_period_s, keyspace.expired_keys
+            )
         counts = [database.counts() for database in keyspace.databases]
         return Figures(
-            counts, keyspace.size, keyspace.max_memory, keyspace.max_work_ms, self.compare_period_s
+            counts,
+            keyspace.size,
+            keyspace.max_memory,
+            keyspace.max_work_ms,
+            keyspace.compare_period_s,
+            keyspace.expired_keys,
         )
 
     def _note_figures(self) -> None:
@@ -389,16 +412,6 @@ class KeyValueMachine:
         for number, database in enumerate(keyspace.databases):
             if database.size:
                 self._noted_counts[number] = database.quick_counts()
-
-    @property
-    def compare_period_s(self) -> int:
-        """See `Keyspace`."""
-        return self._keyspace.compare_period_s
-
-    @property
-    def expired_keys(self) -> int:
-        """How many expired keys this object has freed."""
-        return self._keyspace.expired_keys
 
     @property
     def last_steps(self) -> int:
@@ -423,8 +436,12 @@ class KeyValueMachine:
         """
         if self._level < Since.LOGGED_COMMANDS:
             level1.restore(section, self._keyspace)
-        elif (users := sections.restore(section, self._keyspace)) is not None:
+            return
+        period_s = self._keyspace.compare_period_s
+        if (users := sections.restore(section, self._keyspace)) is not None:
             self._set_users(users)
+        if self._keyspace.compare_period_s != period_s:
+            self._report_settings()
 
     def free(self) -> bool:
         """Frees some memory of what was removed. Returns whether there is more."""

@@ -34,6 +34,7 @@ class Figures(msgspec.Struct, frozen=True):
         max_memory: the limit on that; 0 for none.
         max_work_ms: the ceiling on the work of one command, from level 7 on.
         compare_period_s: how often nodes compare their contents, from level 7 on.
+        expired_keys: how many this machine has freed; no part of the replicated state.
     """
 
     databases: list[tuple[int, int, int]]
@@ -41,6 +42,7 @@ class Figures(msgspec.Struct, frozen=True):
     max_memory: int
     max_work_ms: int
     compare_period_s: int
+    expired_keys: int
 
 
 def read(*arguments: bytes, database: int = 0) -> Query:

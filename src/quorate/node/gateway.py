@@ -7,6 +7,7 @@ memory that clients take up within its limits.
 from collections import OrderedDict, deque
 from itertools import count
 
+from quorate.kv.data.events import WorkMeasured
 from quorate.kv.query import Query
 from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch
@@ -21,7 +22,6 @@ from quorate.node.connections.waits import Holds
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
-from quorate.node.monitoring.script_log import ScriptLog
 from quorate.node.parsing.parser import Parser
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
@@ -75,7 +75,6 @@ class Gateway:
         self._active: dict[int, Connection] = {}  # for which something can be done now
         self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._connection_ids = count(1)
-        self._script_log = ScriptLog()
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
@@ -361,6 +360,10 @@ class Gateway:
         else:
             self._pending.take_report(report, now)
 
+    def work_measured(self, event: WorkMeasured) -> None:
+        """Learns how long such a write takes."""
+        self._pending.slow_writes.add_run(event.cost_key, event.steps)
+
     def relay_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply to a command of `GatewayReady.questions`."""
         self._pending.relay_answered(ticket, reply)
@@ -394,8 +397,6 @@ class Gateway:
         """
         self._authorizer.refusal = refusal
         self._follow_users(ready, now, can_submit=can_submit)
-        if lines := self._script_log.take_lines(self._replica.state.machine, now):
-            ready.audit = (*ready.audit, *lines)
         if self._backups.deadline is not None:
             self._backups.expire(now)
         self._holds.release_due(now)
@@ -450,7 +451,7 @@ class Gateway:
     def _follow_users(self, ready: GatewayReady, now: int, *, can_submit: bool) -> None:
         """Takes in changes of the users, and ends the connections that have lost their login."""
         known = self._known
-        changed = known.refresh()
+        changed = known.refresh(self._replica.state.last_applied)
         if changed is not None:
             ready.users = changed
         if known.admin_change is not None:

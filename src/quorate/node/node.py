@@ -10,10 +10,12 @@ The same code runs on real sockets and disks (`server.driver`) and in the simula
 """
 
 import random
+from functools import partial
 
 import msgspec
 
-from quorate.kv.acl.users import Users
+from quorate.kv.acl.users import Users, UsersChanged
+from quorate.kv.data.events import ScriptLogged, SettingsChanged, WorkMeasured
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
@@ -27,10 +29,11 @@ from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
+from quorate.node.monitoring.script_log import ScriptLog
 from quorate.node.ready import GatewayReady, NodeReady
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.results import QUARANTINED, REMOVED, encode_not_leader
-from quorate.node.service import TABLE, Service
+from quorate.node.service import TABLE, Service, machine_of
 from quorate.node.serving.watch import ServingWatch
 from quorate.node.settings import NodeSettings
 from quorate.protocol.comparison_status import Quarantine
@@ -109,11 +112,7 @@ class Node:
                 first_request_id=boot * _REQUEST_IDS_PER_BOOT + 1,
                 data_ids=_data_ids(info.data_id, has_joined=not identity.members),
             ),
-            lambda: ReplicatedState(
-                service.new_machine(),
-                SessionTable(settings.sessions),
-                latest_level=settings.levels.highest,
-            ),
+            partial(_new_state, service, settings),
             ReplicaLimits() if settings.levels.highest == 1 else settings.replica,
             snapshots=settings.snapshots.of_node(node),
             raft_state_bytes=raft_state_bytes,
@@ -141,6 +140,8 @@ class Node:
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
         self.overview.refusals, self.overview.disk = self.meter.refusals, self.meter.disk
+        self._users = KnownUsers(users, settings.admin_password, resets_admin=settings.resets_admin)
+        self._script_log = ScriptLog()
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -158,9 +159,7 @@ class Node:
                 ServerCommands(
                     self.overview, self.level, self.replica, self.meter, settings.limits
                 ),
-                KnownUsers(
-                    self.replica, users, settings.admin_password, resets_admin=settings.resets_admin
-                ),
+                self._users,
             ),
             settings.limits,
             timer,
@@ -291,6 +290,7 @@ class Node:
         replica, gateway = self.replica, self.gateway
         clients = GatewayReady()
         replica.jobs.begin_turn(now)
+        self._deliver_events(clients, now)  # of a resumed entry, or a restored snapshot
         gateway.begin_turn()
         self.members.complete(now)
         replica_reports = self._compare_replicas(now) if now >= self.comparer.due_at else None
@@ -300,7 +300,9 @@ class Node:
         if self.raft.configuration is not self._compared:
             self._compare_clocks(now)  # other members may count
         while True:
-            if reports := replica.take_reports(now):
+            reports = replica.take_reports(now)
+            self._deliver_events(clients, now)
+            if reports:
                 if self._watch.is_probing:
                     reports = self._watch.take_reports(reports, now)
                 gateway.take_reports(reports, now)
@@ -333,6 +335,20 @@ class Node:
         if replica_reports:
             ready.messages.extend(replica_reports)
         return NodeReady(ready, clients, quarantine)
+
+    def _deliver_events(self, clients: GatewayReady, now: int) -> None:
+        """Gives each event of the state machine to the part of this node that listens for it."""
+        for event in machine_of(self.replica.state).take_events():
+            if isinstance(event, WorkMeasured):
+                self.gateway.work_measured(event)
+            elif isinstance(event, UsersChanged):
+                self._users.report(event.users)
+            elif isinstance(event, SettingsChanged):
+                self.comparer.set_period(event.compare_period_s)
+            else:
+                assert isinstance(event, ScriptLogged)
+                if line := self._script_log.line_for(event.text, now):
+                    clients.audit = (*clients.audit, line)
 
     def _compare_replicas(self, now: int) -> list[Envelope]:
         """Quarantines this node if it differs from a majority; returns its reports."""
@@ -382,6 +398,14 @@ class Node:
         if self._raft_settings.forwarding or self.raft.is_leader:
             return None
         return encode_not_leader(self.overview.leader_address)
+
+
+def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Query, Reply]:
+    machine = service.new_machine()
+    machine.listen()
+    return ReplicatedState(
+        machine, SessionTable(settings.sessions), latest_level=settings.levels.highest
+    )
 
 
 def _data_ids(data_id: str, *, has_joined: bool) -> frozenset[str] | None:

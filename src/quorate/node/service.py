@@ -1,14 +1,35 @@
 """What a node replicates: the key/value table, or a state machine of a program."""
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol, cast
 
 import msgspec
 
+from quorate.kv.data.events import Event
 from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Figures
 from quorate.node.requests.own_session import EncodeReply
 from quorate.node.requests.results import encode_write_reply
+from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import StateMachine
+
+
+class ServedMachine(StateMachine[Any, Any], Protocol):
+    """A state machine, and all that its node learns of it beside replies."""
+
+    def listen(self) -> None:
+        """Keeps events from now on; called before the first entry or section of a snapshot."""
+
+    def take_events(self) -> Sequence[Event]:
+        """Returns the events since the last call, in the order of the log."""
+
+    def figures(self, *, is_entry_open: bool) -> Figures:
+        """Describes the data as of the last entry that has ended."""
+
+
+def machine_of(state: ReplicatedState[Any, Any]) -> ServedMachine:
+    """Returns the machine of a node's state, which the node's `Service` has made."""
+    return cast("ServedMachine", state.machine)
 
 
 class Service(msgspec.Struct, frozen=True):
@@ -22,7 +43,7 @@ class Service(msgspec.Struct, frozen=True):
         encode_reply: turns a reply of the machine into one for the client.
     """
 
-    new_machine: Callable[[], StateMachine[Any, Any]]
+    new_machine: Callable[[], ServedMachine]
     encode_reply: EncodeReply
 
 

@@ -147,7 +147,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._restored_head: SectionHead | None = None
 
     @property
-    def machine(self) -> object:
+    def machine(self) -> StateMachine[QueryT, ResultT]:
         """The state machine; read-only."""
         return self._machine
 

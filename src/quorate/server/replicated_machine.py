@@ -18,6 +18,7 @@ from typing import Generic, Self, TypeVar
 import msgspec
 
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, exception_of
+from quorate.kv.query import Figures
 from quorate.node.connections.request_sizes import REQUEST_BYTES
 from quorate.node.connections.requests import Read, Request, Write
 from quorate.node.node import Node
@@ -345,6 +346,15 @@ class _Machine(Generic[QueryT, ResultT]):
 
     def digest(self) -> bytes:
         return self._machine.digest()
+
+    def listen(self) -> None:
+        """Does nothing: such a machine has no events."""
+
+    def take_events(self) -> tuple[()]:
+        return ()
+
+    def figures(self, *, is_entry_open: bool) -> Figures:  # noqa: ARG002 - it has no keys
+        return Figures([], 0, 0, 0, 0, 0)
 
 
 class _LocalClient:

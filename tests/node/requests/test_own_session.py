@@ -118,7 +118,7 @@ class World:
         self.placed_reads = ReadsBeforeWrites()
         own_session = OwnSession(NODE, self.boot, LIMITS)
         replica, statistics = Replica(self), Statistics()
-        logins = Logins(KnownUsers(replica), statistics.denials)
+        logins = Logins(KnownUsers(), statistics.denials)
         # Clients send writes only.
         commands = SimpleNamespace(statistics=statistics, logins=logins, meter=Meter())
         self.gateway = Gateway(replica, own_session, commands, LIMITS)

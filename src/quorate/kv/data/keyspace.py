@@ -5,13 +5,12 @@ from typing import Final
 
 from quorate.kv.data.changes import Changes
 from quorate.kv.data.database import NEVER, Clock, Database
+from quorate.kv.data.events import EventStream
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.errors import CommandError
-from quorate.kv.work import (
-    DEFAULT_MAX_WORK_MS,
-)
+from quorate.kv.work import DEFAULT_MAX_WORK_MS
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -60,6 +59,7 @@ class Keyspace:
         clock: by which keys expire.
         databases: by number.
         scripts: and libraries of functions.
+        events: for the node; no part of the replicated state.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
         is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, to 0 too.
@@ -87,6 +87,7 @@ class Keyspace:
         self._dropped: deque[Database] = deque()
         self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
+        self.events = EventStream(self._journal)
         self._recordings = 0
         self._old_size = 0
         self._old_next_ms = NEVER
@@ -183,6 +184,7 @@ class Keyspace:
             self.must_undo = True
             return
         self._journal.undo()
+        self.events.held.clear()
         for number, (database, changes) in enumerate(self._old_databases):
             self.databases[number], database.changes = database, changes
         self._recorded_drops.clear()
@@ -200,6 +202,8 @@ class Keyspace:
         while self._recorded_drops:
             self._drop(self._recorded_drops.pop())
         self._old_databases.clear()
+        if self.events.held:
+            self.events.release_held()
 
     def abandon(self) -> None:
         """Leaves all data to `free`, also if a recording was cancelled at any point."""

@@ -12,7 +12,6 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.data.script_notes import ScriptNotes
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7
 from quorate.kv.lua.sandbox import Sandbox
@@ -127,14 +126,12 @@ class ScriptStore:
     Attributes:
         libraries: by name; read-only.
         functions: by name in lower case, each with its library; read-only.
-        notes: no part of the state.
     """
 
     def __init__(self) -> None:
         self.libraries: dict[bytes, Library] = {}
         self.functions: dict[bytes, tuple[Library, Function]] = {}
         self._sandboxes = Sandbox(LEVEL_6), Sandbox(LEVEL_7)
-        self.notes = ScriptNotes()
         self._caches: tuple[_Cache, _Cache]
         self.flush_scripts()
         self.end_recording()

@@ -94,5 +94,5 @@ class Host(Protocol):
     def may_call(self, arguments: list[bytes], /) -> bool | None:
         """Returns whether the user has the permissions; None if there is no such command."""
 
-    def log(self, level: int, text: bytes, /) -> None:
-        """Takes a line of `redis.log`, with a level from 0 (debug) to 3 (warning)."""
+    def log(self, severity: int, text: bytes, /) -> None:
+        """Takes a line of `redis.log`, with a severity from 0 (debug) to 3 (warning)."""

@@ -5,6 +5,7 @@ from typing import Final
 
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.commands.families import DATA_COMMANDS
+from quorate.kv.data.events import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
@@ -22,6 +23,10 @@ LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
 DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
 MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
 """Between the least and this, a script may hold as much as `maxmemory`, if that is set."""
+MAX_LOG_LINE_BYTES: Final = 1_000
+_MAX_UNTAKEN_LINES: Final = 4_096
+_LOG_NOTICE: Final = 2
+"""Lines of `redis.log` below this severity are dropped, as by a Redis with default settings."""
 _CALL_STEPS: Final = 20
 _UNDO_STEPS: Final = 20
 """For a write, which also pays its own steps once more."""
@@ -115,7 +120,7 @@ class ScriptHost:
         return error
 
     def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
-        """Runs a script; `cost_key` names it in `ScriptNotes`.
+        """Runs a script; `cost_key` names it in `WorkMeasured`.
 
         Raises:
             CommandError: it has reached a limit, and was undone.
@@ -141,7 +146,7 @@ class ScriptHost:
             raise CommandError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
             keyspace.end_recording()
-            keyspace.scripts.notes.add_run(cost_key, self.used_steps)
+            keyspace.events.add(WorkMeasured(cost_key, self.used_steps))
             context.is_scripted, context.steps = False, steps + self.used_steps
         return reply
 
@@ -170,8 +175,10 @@ class ScriptHost:
             return False
         return True
 
-    def log(self, level: int, text: bytes) -> None:
-        self._context.keyspace.scripts.notes.add_log_line(level, text)
+    def log(self, severity: int, text: bytes) -> None:
+        events = self._context.keyspace.events
+        if severity >= _LOG_NOTICE and len(events) < _MAX_UNTAKEN_LINES:
+            events.add(ScriptLogged(text[:MAX_LOG_LINE_BYTES]))
 
     def _find(self, arguments: list[bytes]) -> Command | None:
         arguments[0] = arguments[0].upper()

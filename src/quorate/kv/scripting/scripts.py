@@ -40,7 +40,7 @@ _SMALL_CALL_BYTES: Final = 1024
 
 
 def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
-    """Returns the key in `ScriptNotes.estimates` of a script that gets these keys and arguments.
+    """Returns the `WorkMeasured.cost_key` of a script that gets these keys and arguments.
 
     Each doubling of their size has a key of its own: that a script was quick with one item says
     nothing about a batch of a thousand.

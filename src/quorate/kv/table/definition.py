@@ -17,6 +17,7 @@ arguments and what the `Context` holds.
 from collections.abc import Callable
 from zlib import crc32
 
+from quorate.kv.data.events import WorkMeasured
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
@@ -61,7 +62,7 @@ class Command:
         counts_own_work: whether it counts its work and checks the size of its reply at every
             level that has it. The first commands on strings and keys do not.
         may_take_long: whether it is slow, or its time and its reply grow with a collection.
-        cost_key: names it in `ScriptNotes` if it may take long and is no script; else 0.
+        cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
         value_option: with it, a write answers with the value that its only key had.
         categories: for permissions.
         subcommands: the categories of each, by names such as `client|id`.
@@ -171,7 +172,7 @@ class Command:
         try:
             return self.execute(context, arguments)
         finally:
-            context.keyspace.scripts.notes.add_run(self.cost_key, context.steps - steps)
+            context.keyspace.events.add(WorkMeasured(self.cost_key, context.steps - steps))
 
 
 class Family:

@@ -7,19 +7,14 @@ propose that, so each node has only its own.
 
 from quorate.kv.acl.user_changes import SetAdmin, apply_change
 from quorate.kv.acl.users import FIRST_USERS, Users, hash_password
-from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query
-from quorate.protocol.replies import Reply
-from quorate.replica.replica import Replica
 
 
 class KnownUsers:
     """Follows the replicated users.
 
     Args:
-        replica: has them.
         saved: what the node knew before its start. It counts until the log is applied that far.
-        admin_password: see above.
+        admin_password: the one that the node was started with.
         resets_admin: whether `default` gets it in any case, with all permissions.
 
     Attributes:
@@ -30,13 +25,12 @@ class KnownUsers:
 
     def __init__(
         self,
-        replica: Replica[Query, Reply],
         saved: Users | None = None,
         admin_password: bytes | None = None,
         *,
         resets_admin: bool = False,
     ) -> None:
-        self._replica = replica
+        self._reported: Users | None = None
         self._replicated = saved or FIRST_USERS
         self._saved_index = self._replicated.index
         self._admin_hash = hash_password(admin_password or b"")
@@ -46,17 +40,20 @@ class KnownUsers:
         self.users = self._replicated
         self._add_admin()
 
-    def refresh(self) -> Users | None:
-        """Takes in the entries that were applied; returns the users to save, if they changed."""
-        state = self._replica.state
-        machine = state.machine
-        if not isinstance(machine, KeyValueMachine) or machine.users is self._replicated:
+    def report(self, users: Users) -> None:
+        """Notes the users of a `UsersChanged`. They count from the next `refresh` on."""
+        self._reported = users
+
+    def refresh(self, last_applied: int) -> Users | None:
+        """Follows the last report; returns the users to save, if they changed."""
+        users = self._reported
+        if users is None or last_applied < self._saved_index:
             return None
-        if state.last_applied < self._saved_index:
+        before, self._replicated, self._reported = self._replicated, users, None
+        if users == before:
             return None
-        before, self._replicated = self._replicated, machine.users
         self._add_admin()
-        return None if machine.users == before else machine.users
+        return users
 
     def mark_caught_up(self) -> None:
         """Lets the replicated users count. After `quorate recover` the saved ones may be newer."""

@@ -5,7 +5,6 @@ node's data, with or without a majority.
 """
 
 from quorate.kv.errors import CommandError
-from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.protocol.replies import Reply
 from quorate.replica.replicated_state import ReplicatedState
@@ -41,5 +40,4 @@ def parse_sleep_us(seconds: bytes, longest_us: int) -> int:
 
 def describe_state(state: ReplicatedState[Query, Reply]) -> Reply:
     """Returns the last applied index and the digest of the data; it does not cover sessions."""
-    assert isinstance(state.machine, KeyValueMachine)
     return [state.last_applied, state.machine.digest().hex().encode()]

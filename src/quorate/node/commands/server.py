@@ -3,7 +3,6 @@
 from collections.abc import Callable
 
 from quorate.kv.errors import CommandError
-from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.cluster.levels import ClusterLevel
@@ -113,7 +112,6 @@ class ServerCommands:
         """Returns the reply to `QUORATE.METRICS`, which is made once for each view."""
         if self._measured is None or self._measured[0] is not view:
             state = self._replica.state
-            assert isinstance(state.machine, KeyValueMachine)
             sources = Sources(
                 view,
                 self._overview.info,
@@ -121,7 +119,7 @@ class ServerCommands:
                 self.meter,
                 self._replica.taker,
                 state.sessions,
-                state.machine.expired_keys,
+                self._overview.figures.expired_keys,
             )
             self._measured = view, describe_metrics(sources)
         return self._measured[1]

@@ -24,7 +24,7 @@ def printable(argument: bytes, longest: int = 128) -> str:
 
 
 def cost_keys_of(command: Command, arguments: list[bytes]) -> tuple[int, ...]:
-    """Returns the key in `ScriptNotes.estimates` of a call that may take long; else nothing."""
+    """Returns the `WorkMeasured.cost_key` of a call that may take long; else nothing."""
     if not command.is_scripting:
         return (command.cost_key,) if command.cost_key else ()
     if command.name not in {"function", "script"}:

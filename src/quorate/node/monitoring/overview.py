@@ -5,7 +5,6 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.codec.origin import NO_ORIGIN, Origin
-from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures, Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
@@ -14,6 +13,7 @@ from quorate.node.cluster.orders import OrderStamps
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.refusals import Refusals
+from quorate.node.service import machine_of
 from quorate.node.serving.state import ServingState
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import Reply
@@ -164,8 +164,7 @@ class Overview:
     def figures(self) -> Figures:
         """Those of the data as of the last entry that has ended."""
         state = self._replica.state
-        assert isinstance(state.machine, KeyValueMachine)
-        return state.machine.figures(is_entry_open=state.is_entry_open)
+        return machine_of(state).figures(is_entry_open=state.is_entry_open)
 
     def view(self, connections: int) -> NodeView:
         """Describes the node as it is now."""

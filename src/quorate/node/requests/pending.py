@@ -91,7 +91,7 @@ class PendingRequests:
         self._memory = memory
         self._active = active
         self._calls = Calls(limits)
-        self.slow_writes = SlowWrites(replica)
+        self.slow_writes = SlowWrites()
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}

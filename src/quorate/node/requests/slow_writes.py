@@ -4,21 +4,19 @@ A node's writes take effect in the order in which it has submitted them. So of t
 long, it submits only as many as are expected to fit into the share of one entry; further ones wait
 in the backlogs of their connections. Quick ones, slow ones, and those that have not run yet have a
 *lane* each, and never wait for another lane. What is expected follows from earlier runs
-(`ScriptNotes`). Where that proves wrong, the writes behind wait, and time out at worst.
+(`WorkMeasured`). Where that proves wrong, the writes behind wait, and time out at worst.
 """
 
 from collections import OrderedDict
 from typing import Final
 
-from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query
 from quorate.kv.work import ENTRY_STEPS
 from quorate.node.connections.connection import ReplySlot
-from quorate.protocol.replies import Reply
-from quorate.replica.replica import Replica
 
 MAX_WRITES_PER_LANE: Final = 64
 """Bounds the harm when a script that has always been quick becomes slow."""
+MAX_ESTIMATES: Final = 4_096
+_DECAY: Final = 8
 _LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
 _SLOW_STEPS: Final = ENTRY_STEPS // 8
 
@@ -40,12 +38,19 @@ class SlowWrites:
         waiting: the others, each the first of its backlog; read-only.
     """
 
-    def __init__(self, replica: Replica[Query, Reply]) -> None:
+    def __init__(self) -> None:
         self.running: dict[ReplySlot, tuple[_Lane, int]] = {}
         self.waiting: dict[ReplySlot, _Lane] = {}
-        self._replica = replica
+        self._estimates: OrderedDict[int, int] = OrderedDict()  # steps by cost key
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
         self._deferred = _Lane()  # admits none
+
+    def add_run(self, cost_key: int, steps: int) -> None:
+        """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
+        before = self._estimates.pop(cost_key, _SLOW_STEPS)
+        self._estimates[cost_key] = max(steps, before - before // _DECAY)
+        if len(self._estimates) > MAX_ESTIMATES:
+            self._estimates.popitem(last=False)
 
     def admit(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> bool:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
@@ -117,12 +122,6 @@ class SlowWrites:
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps
         self.running[slot] = lane, steps
-
-    @property
-    def _estimates(self) -> dict[int, int]:
-        machine = self._replica.state.machine
-        assert isinstance(machine, KeyValueMachine)
-        return machine.script_notes.estimates
 
     def _estimate(self, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
         estimates, total = self._estimates, 0

@@ -9,7 +9,6 @@ with those messages.
 
 from functools import partial
 
-from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.node.cluster.comparison.disputes import Disputes, Subject
 from quorate.node.cluster.comparison.report import (
@@ -69,7 +68,8 @@ class Comparer:
         self._takes_reports: set[NodeId] = set()
         self._peers: dict[NodeId, Peer] = {}
         self._sent: dict[NodeId, tuple[Report, int]] = {}
-        self._period_s = 0
+        self._set_period_s = 0
+        self._period_s = 0  # in force
         self._compared_round = 0
         self._compared_at = now
 
@@ -79,6 +79,10 @@ class Comparer:
             self._takes_reports.add(node)
         else:
             self._takes_reports.discard(node)
+
+    def set_period(self, period_s: int) -> None:
+        """Notes the cluster's `compare-period-s`."""
+        self._set_period_s = period_s
 
     def advance(self, now: int) -> None:
         """Compares what has been reported, and begins a round that is due."""
@@ -140,10 +144,7 @@ class Comparer:
     def _present_period_s(self) -> int:
         state, configuration = self._replica.state, self._raft.configuration
         has_others = len(configuration.members) > 1 and configuration.member(self._raft.me)
-        machine = state.machine
-        if state.level >= Since.COMPARISON and has_others and isinstance(machine, KeyValueMachine):
-            return machine.compare_period_s
-        return 0
+        return self._set_period_s if state.level >= Since.COMPARISON and has_others else 0
 
     @property
     def _quarantined(self) -> list[NodeId]:

@@ -1,0 +1,73 @@
+"""What the state machine reports to its node."""
+
+import pytest
+from tests.kv.server import Server
+
+from quorate.kv.acl.user_changes import SetAdmin
+from quorate.kv.acl.users import FIRST_USERS, UsersChanged, hash_password
+from quorate.kv.data.events import ScriptLogged, SettingsChanged, WorkMeasured
+from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
+from quorate.kv.formats.entries import SetComparePeriod, SetMaxWork
+from quorate.kv.machine import KeyValueMachine
+
+LOGGING = "redis.log(redis.LOG_DEBUG, 'dropped') redis.log(redis.LOG_NOTICE, 'kept') "
+FIRST_EVENTS = [UsersChanged(FIRST_USERS), SettingsChanged(DEFAULT_COMPARE_PERIOD_S)]
+
+
+@pytest.fixture
+def server():
+    server = Server()
+    server.machine.listen()
+    assert server.machine.take_events() == FIRST_EVENTS
+    return server
+
+
+def test_no_event_is_kept_without_a_listener():
+    server = Server()
+    server.write("EVAL", LOGGING, 0)
+    assert not server.machine.take_events()
+
+
+def test_events_come_once_and_in_the_order_of_the_log(server):
+    server.apply(SetComparePeriod("", 5))
+    server.write("SET", "k", "v")
+    server.write("EVAL", LOGGING, 0)
+    server.apply(SetAdmin(hash_password(b"secret"), False))
+    settings, line, work, users = server.machine.take_events()
+    assert (settings, line) == (SettingsChanged(5), ScriptLogged(b"kept"))
+    assert isinstance(work, WorkMeasured)
+    assert users == UsersChanged(server.machine.users)
+    assert not server.machine.take_events()
+
+
+def test_undone_script_reports_its_lines_and_its_work(server):
+    server.apply(SetMaxWork("", 10))
+    assert "undone" in server.write("EVAL", LOGGING + "while true do end", 0).text
+    line, work = server.machine.take_events()
+    assert line == ScriptLogged(b"kept")
+    assert work.steps > 90_000
+
+
+@pytest.mark.parametrize("is_undone", [False, True])
+def test_change_waits_for_the_end_of_its_recording(is_undone):
+    keyspace = Keyspace()
+    keyspace.events.has_listener = True
+    keyspace.begin_recording()
+    keyspace.events.add(SettingsChanged(5))
+    assert not keyspace.events.take()
+    if is_undone:
+        keyspace.undo()
+    keyspace.end_recording()
+    assert [*keyspace.events.take()] == ([] if is_undone else [SettingsChanged(5)])
+
+
+def test_restored_machine_reports_what_its_snapshot_has(server):
+    server.apply(SetComparePeriod("", 5))
+    server.apply(SetAdmin(hash_password(b"secret"), False))
+    restored = KeyValueMachine()
+    restored.listen()
+    restored.enter(index=server.index, date_ms=server.now_ms, level=server.level)
+    for section in filter(None, server.machine.snapshot()):
+        restored.restore(section)
+    latest = {type(event): event for event in restored.take_events()}
+    assert [*latest.values()] == [UsersChanged(server.machine.users), SettingsChanged(5)]
