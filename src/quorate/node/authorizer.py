@@ -16,12 +16,14 @@ from quorate.node.auth.permissions import check_call
 from quorate.node.commands.acl import CHANGES, LOOKS
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.state import ConnectionState
-from quorate.node.connections.waits import Holds
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.batches import calls_of, find_batched
 from quorate.node.parsing.cluster_settings import sets_cluster_setting
 from quorate.node.parsing.parser import COMMANDS, Arguments, Parser
 from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.requests.user_reads import UserReads
 from quorate.protocol.levels import Since
 from quorate.raft.server_state import ServerState
 
@@ -34,6 +36,8 @@ REFUSALS_PER_S = 1_000
 a login and those without are counted apart, so that strangers delay no user."""
 FREE_REFUSALS = 10
 """The first errors of a connection never make it wait."""
+MAX_WAITING_UNAUTHENTICATED = 100
+"""Of clients without a login that are delayed. Each one adds to the time of every turn."""
 _SECOND_US = 1_000_000
 
 _ABOUT_USERS = frozenset({"acl", "auth", "hello"})
@@ -58,22 +62,32 @@ class Authorizer:
 
     Args:
         logins: has the users.
-        holds: lets connections wait.
         parser: of the gateway; knows the level.
         raft: knows whether there is a leader.
         limits: of this node.
+        waits: lets connections wait.
+        user_reads: brings the users up to date.
 
     Attributes:
         refusal: the answer to all requests for the cluster, if this node cannot serve any.
     """
 
     def __init__(
-        self, logins: Logins, holds: Holds, parser: Parser, raft: ServerState, limits: NodeLimits
+        self,
+        logins: Logins,
+        parser: Parser,
+        raft: ServerState,
+        limits: NodeLimits,
+        *,
+        waits: WaitList,
+        user_reads: UserReads,
     ) -> None:
         self.refusal: bytes | None = None
         self._logins = logins
         self._known = logins.known
-        self._holds = holds
+        self._wait_list = waits
+        self._user_reads = user_reads
+        self._delayed_unauthenticated = 0
         self._parser = parser
         self._raft = raft
         self._limits = limits
@@ -164,8 +178,8 @@ class Authorizer:
             earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
             auth.login_since = since
             may_wait = now < earliest <= since + MAX_LOGIN_WAIT_US
-            if may_wait and self._holds.delay(
-                connection, earliest, is_unauthenticated=is_unauthenticated
+            if may_wait and self._delay(
+                connection, Wait(WaitReason.LOGIN, earliest), is_unauthenticated=is_unauthenticated
             ):
                 return False
             needs_users = earliest <= now
@@ -174,6 +188,19 @@ class Authorizer:
             return False
         auth.login_since = None
         return True
+
+    def _delay(self, connection: Connection, wait: Wait, *, is_unauthenticated: bool) -> bool:
+        """Begins a wait; returns False if too many unauthenticated clients are delayed already."""
+        if is_unauthenticated:
+            if self._delayed_unauthenticated >= MAX_WAITING_UNAUTHENTICATED:
+                return False
+            self._delayed_unauthenticated += 1
+            wait.on_end = self._end_unauthenticated_delay
+        self._wait_list.begin(connection, wait)
+        return True
+
+    def _end_unauthenticated_delay(self, _now: int) -> None:
+        self._delayed_unauthenticated -= 1
 
     # ------------------------------------------------------------------ waiting for the users
 
@@ -193,7 +220,8 @@ class Authorizer:
             auth.asked_for, auth.asked_at = connection.received, now
         if now >= auth.asked_at + longest_us:
             return False
-        self._holds.hold_for_users(connection, auth.asked_at + longest_us)
+        wait = self._user_reads.wait(connection, auth.asked_at + longest_us)
+        self._wait_list.begin(connection, wait)
         return True
 
     def _timed_out(self, *, is_write: bool) -> CommandError:
@@ -259,8 +287,8 @@ class Authorizer:
         cost_us = _SECOND_US // REFUSALS_PER_S
         is_unauthenticated = self._logins.is_unauthenticated(connection.state)
         paid_at = max(self._paid_at[is_unauthenticated], now - _SECOND_US) + cost_us
-        if paid_at <= now or self._holds.delay(
-            connection, paid_at, is_unauthenticated=is_unauthenticated
+        if paid_at <= now or self._delay(
+            connection, Wait(WaitReason.PENALTY, paid_at), is_unauthenticated=is_unauthenticated
         ):
             self._paid_at[is_unauthenticated] = paid_at
         else:

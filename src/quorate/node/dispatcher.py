@@ -23,7 +23,8 @@ from quorate.node.connections.request_sizes import MANY_ARGUMENTS, pending_bytes
 from quorate.node.connections.requests import Request, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import QUEUED, WATCHED_BYTES, Queue
-from quorate.node.connections.waits import Holds
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.audit import audit_lines
 from quorate.node.monitoring.retry_notice import RetryNotice
@@ -57,7 +58,7 @@ class Dispatcher:
         *,
         parser: Parser,
         authorizer: Authorizer,
-        holds: Holds,
+        waits: WaitList,
         pending: PendingRequests,
         backups: Backups,
         memory: ClientMemory,
@@ -74,12 +75,11 @@ class Dispatcher:
         self._limits = limits
         self._parser = parser
         self._authorizer = authorizer
-        self._holds = holds
+        self._waits = waits
         self._pending = pending
         self._backups = backups
         self._memory = memory
         self._connections = connections
-        self._local_calls: dict[int, LocalCalls] = {}  # by connection
         self._long_requests: dict[int, LongRequest] = {}  # by connection
         self._slice_began_at = -1  # the long requests of one turn share a slice
         self._sleep_us = 0
@@ -103,10 +103,9 @@ class Dispatcher:
         """Drops what a disconnected client has begun on this node, and notes a lost reply."""
         self._backups.forget(connection)
         self.shedding.forget(connection.id)
-        self._local_calls.pop(connection.id, None)
         if connection.id in self._long_requests:
             self._long_requests.pop(connection.id).cancel()
-        self._monitors.remove(connection.id)
+        self._monitors.remove(connection)
         if connection.running[Write] and not connection.state.muted_requests:
             self._commands.statistics.disconnects_during_write += 1
             self._audit += self.retry_notice.reply_lost(connection.addresses[0])
@@ -119,23 +118,31 @@ class Dispatcher:
             try:
                 if len(arguments) <= MANY_ARGUMENTS:
                     self._read_request(connection, arguments, now)
-                elif not self._read_long_request(connection, arguments, now):
-                    connection.unread.appendleft(arguments)
-                    break
+                else:
+                    self._read_long_request(connection, arguments, now)
             except CommandError as error:
                 name = arguments[0] if arguments[0] in COMMANDS else b""
                 connection.answer(encode_error(error.code, error.text), name)
                 self._authorizer.count_refusal(connection, now)
             else:
-                if connection.hold:
-                    connection.unread.appendleft(arguments)
-                    break
-                if not connection.state.is_trusted and self._logins.is_unauthenticated(
+                wait = connection.wait
+                if wait is not None:
+                    if wait.repeats_request:
+                        connection.unread.appendleft(arguments)
+                        break
+                elif not connection.state.is_trusted and self._logins.is_unauthenticated(
                     connection.state
                 ):
                     self._authorizer.count_refusal(connection, now)  # such as `RESET` without end
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
+        self._count_incomplete(connection, now)
+        final_reply = connection.final_reply
+        if final_reply is not None and not connection.unread and not connection.closing:
+            connection.answer(final_reply)
+            connection.closing = True
+
+    def _count_incomplete(self, connection: Connection, now: int) -> None:
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
         if connection.id in self._long_requests:
             kept_bytes += self._long_requests[connection.id].kept_bytes
@@ -145,13 +152,9 @@ class Dispatcher:
             is_large = kept_bytes > MAX_LOGIN_BYTES and not connection.unread
             if is_large and self._logins.is_unauthenticated(connection.state):
                 connection.final_reply = _TOO_LARGE_WITHOUT_LOGIN
-        final_reply = connection.final_reply
-        if final_reply is not None and not connection.unread and not connection.closing:
-            connection.answer(final_reply)
-            connection.closing = True
 
-    def _read_long_request(self, connection: Connection, arguments: list[bytes], now: int) -> bool:
-        """Does the next part of `_read_request`; returns whether that was the last."""
+    def _read_long_request(self, connection: Connection, arguments: list[bytes], now: int) -> None:
+        """Does the next part of `_read_request`; the rest waits for the next turn."""
         request = self._long_requests.get(connection.id)
         if request is None:
             job = partial(self._read_request, connection, arguments, now)
@@ -160,14 +163,14 @@ class Dispatcher:
         begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:
             if not request.advance(begins_slice=begins_slice):
-                return False
+                self._waits.begin(connection, Wait(WaitReason.TURN, now))
+                return
         except CommandError:
             del self._long_requests[connection.id]
             raise
         del self._long_requests[connection.id]
         if request.begin is not None:
             request.begin(now=now)
-        return True
 
     def _read_request(self, connection: Connection, arguments: list[bytes], now: int) -> None:
         """Handles a request, unless the guard holds its connection."""
@@ -222,7 +225,7 @@ class Dispatcher:
         elif command.name == "acl" and connection.auth.has_changed_users:
             self._change_users(connection, command, arguments, now)
         elif command.name == "debug" and self._replica.jobs.is_busy:  # `STATE` needs the state
-            self._holds.delay(connection, now + 1, is_unauthenticated=False)
+            self._waits.begin(connection, Wait(WaitReason.TURN, now + 1))
         elif command.name == "quorate.backup":
             self._back_up(connection, command, arguments, now)
         else:
@@ -248,16 +251,18 @@ class Dispatcher:
             self._audit += self.retry_notice.write_arrived(connection.addresses[0])
         if request.returned is not None:
             size += self._length(request.returned)
-        self._pending.add(connection, request, size=size, now=now).measure(command, arguments, size)
-        if request.returned is not None and self._replica.jobs.is_busy:  # see `_length`
-            connection.awaited = connection.last_slot
+        slot = self._pending.add(connection, request, size=size, now=now)
+        slot.measure(command, arguments, size)
+        is_awaited = request.returned is not None and self._replica.jobs.is_busy  # see `_length`
         if command.name == "watch":  # what it finds belongs to the `EXEC` behind it
-            connection.awaited = connection.last_slot
+            is_awaited = True
         elif command.run is None and "admin" in command.flags:
             self._audit += audit_lines(connection, command, arguments)
             if command.name == "config":  # the client has to see its own change
-                connection.awaited = connection.last_slot
+                is_awaited = True
                 connection.auth.asked_for = connection.auth.present_for = 0
+        if is_awaited:
+            self._waits.begin_for_reply(slot)
 
     def _execute_local(
         self, command: Command, arguments: list[bytes], connection: Connection, now: int
@@ -295,24 +300,19 @@ class Dispatcher:
     def _add_with_local_part(
         self, connection: Connection, write: Request, queue: Queue, *, size: int, now: int
     ) -> ReplySlot:
-        """Begins a transaction that `finish_transactions` has to complete; returns its slot."""
+        """Begins a transaction that `_finish_transaction` has to complete; returns its slot."""
         for query in (write.returned, *queue.lengths_in_other_databases()):
             if query is not None:
                 size += self._length(query)
         self._pending.begin_chunk()  # for a slot of its own
         slot = self._pending.add(connection, write, size=size, now=now)
-        self._local_calls[connection.id] = LocalCalls(slot, queue)
+        calls = LocalCalls(slot, queue)
+        self._waits.begin_for_reply(slot, partial(self._finish_transaction, calls))
         return slot
 
-    def finish_transactions(self, now: int) -> None:
-        """Executes the local part of the transactions that have an outcome."""
-        if not self._local_calls:
-            return
-        for calls in [each for each in self._local_calls.values() if each.slot.reply is not None]:
-            connection = calls.slot.connection
-            del self._local_calls[connection.id]
-            execute = partial(self._execute_queued, connection, now)
-            calls.finish(execute, self._limits.connection_output_bytes)
+    def _finish_transaction(self, calls: LocalCalls, now: int) -> None:
+        execute = partial(self._execute_queued, calls.slot.connection, now)
+        calls.finish(execute, self._limits.connection_output_bytes)
 
     def _execute_queued(self, connection: Connection, now: int, arguments: list[bytes]) -> bytes:
         command = find_command(arguments, self._parser.level)
@@ -369,8 +369,10 @@ class Dispatcher:
         if read is not None:
             slot = self._pending.add(connection, read, size=size, now=now)
             slot.measure(command, arguments, size)
-            connection.awaited = slot
-        elif not self._backups.hold_for_piece(connection, arguments, now):
+            self._waits.begin_for_reply(slot)
+        elif (wait := self._backups.wait_for_piece(connection, arguments, now)) is not None:
+            self._waits.begin(connection, wait)
+        else:
             reply = self._backups.answer(connection, arguments, now)
             connection.answer(encode_reply(reply, connection.state.protocol))
             connection.measure_answer(command, arguments, size, now)
@@ -384,4 +386,4 @@ class Dispatcher:
         size = pending_bytes(arguments)
         slot = self._pending.add(connection, write, size=size, now=now)
         slot.measure(command, arguments, size)
-        connection.awaited = slot
+        self._waits.begin_for_reply(slot)

@@ -1,10 +1,11 @@
 """The clients' connections of one node: bytes in, replies out, in the order of each connection.
 
-The gateway parses requests and gives them to the `Dispatcher`. It sends the replies, and keeps the
-memory that clients take up within its limits.
+The driver and the node see only the gateway. It connects the parts, and calls them in order in each
+turn. A request passes the `Dispatcher`, then `PendingRequests` if it needs other servers, and its
+reply leaves through the `Responder`.
 """
 
-from collections import OrderedDict, deque
+from collections import deque
 from itertools import count
 
 from quorate.kv.data.events import WorkMeasured
@@ -16,9 +17,10 @@ from quorate.node.backup_jobs import BackupResult
 from quorate.node.commands.backup import Backups
 from quorate.node.commands.connection import LocalCommands
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.eviction import stalled_connections
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Request
-from quorate.node.connections.waits import Holds
+from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
@@ -27,6 +29,9 @@ from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.requests.timeouts import Timeouts
+from quorate.node.requests.user_reads import UserReads
+from quorate.node.responder import Responder
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.raft.deadlines import earliest
@@ -73,32 +78,41 @@ class Gateway:
         self._memory = ClientMemory(limits)
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # for which something can be done now
-        self._wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._connection_ids = count(1)
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode
-        self._pending = PendingRequests(replica, own_session, limits, self._memory, self._active)
+        self._pending = PendingRequests(replica, own_session, limits, self._memory)
+        self._timeouts = Timeouts(self._pending, replica, limits)
         self._known = commands.logins.known
-        self._holds = Holds(replica, self._active)
+        self._waits = WaitList()
+        self._user_reads = UserReads(self._pending, self._waits, replica.raft)
         self._authorizer = Authorizer(
-            commands.logins, self._holds, self._parser, replica.raft, limits
+            commands.logins,
+            self._parser,
+            replica.raft,
+            limits,
+            waits=self._waits,
+            user_reads=self._user_reads,
         )
-        self._backups = Backups(replica, self._holds)
+        self._backups = Backups(replica, self._waits)
         self._login_watch = LoginWatch(commands.logins, self._connections)
-        self._admin_setter = AdminSetter(self._known, self._pending, limits, self._memory)
+        self._admin_setter = AdminSetter(self._known, self._pending, limits)
         self._dispatcher = Dispatcher(
             replica,
             commands,
             limits,
             parser=self._parser,
             authorizer=self._authorizer,
-            holds=self._holds,
+            waits=self._waits,
             pending=self._pending,
             backups=self._backups,
             memory=self._memory,
             connections=self._connections,
+        )
+        self._responder = Responder(
+            self._active, self._dispatcher, self._pending, self._reads, self._waits
         )
         self.shedding = self._dispatcher.shedding
 
@@ -125,22 +139,23 @@ class Gateway:
             self._limits,
             self._memory,
             self.meter.answers,
-            addresses,
-            now,
+            self._active,
+            addresses=addresses,
+            now=now,
         )
         if len(self._connections) >= self._limits.max_connections:
-            stranger = self._login_watch.take_oldest_unauthenticated()
-            if stranger is None:
+            replaced = self._login_watch.take_oldest_unauthenticated()
+            if replaced is None:
                 self._statistics.refused_connections += 1
                 self.meter.refusals.add_connection(now)
                 connection.answer(_TOO_MANY_CONNECTIONS)
                 connection.closing = True
             else:
-                self._dispatcher.killed.append(stranger)
+                self._dispatcher.killed.append(replaced)
         self._login_watch.add(connection)
         connection.parser.large_limits = self._parser.large_limits
         self._connections[connection.id] = connection
-        self._active[connection.id] = connection
+        connection.activate()
         return connection.id
 
     @property
@@ -152,7 +167,7 @@ class Gateway:
     def level(self, level: int) -> None:
         if level != self._parser.level:
             self._parser.set_level(level)
-            self._pending.extends_deadlines = level >= Since.LARGE_VALUES
+            self._timeouts.extends_deadlines = level >= Since.LARGE_VALUES
             for connection in self._connections.values():
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
@@ -168,24 +183,29 @@ class Gateway:
 
     def close_connection(self, connection_id: int, now: int) -> None:
         """Removes a client that has disconnected. Requests under way may still be executed."""
-        connection = self._connections.pop(connection_id, None)
-        if connection is not None:
-            self._active.pop(connection_id, None)
-            self._wanting_room.pop(connection_id, None)
-            self._reads.forget(connection)
-            self._holds.forget(connection)  # first, so that nothing can release it
-            self._dispatcher.forget(connection)
-            self._login_watch.forget(connection_id)
-            self._pending.forget(connection)
-            connection.drop()
-            self._memory.forget(connection_id, now)
+        connection = self._connections.get(connection_id)
+        if connection is None:
+            return
+        self._waits.end(connection, now)
+        self._reads.forget(connection)
+        self._dispatcher.forget(connection)
+        self._login_watch.forget(connection_id)
+        self._pending.forget(connection)
+        connection.drop()
+        self._memory.forget(connection_id, now)
+        self._active.pop(connection_id, None)
+        del self._connections[connection_id]
 
     def finish_connection(self, connection_id: int) -> None:
-        """Ends a connection when everything is answered, because the client sends nothing more."""
+        """Ends a connection when everything is answered, because no more input follows.
+
+        The client has closed its side, or the node reads no more: it stops, or sheds the client.
+        """
         connection = self._connections.get(connection_id)
         if connection is not None and connection.final_reply is None:
             connection.final_reply = b""
-            self._active[connection_id] = connection
+            self._waits.input_ended(connection)
+            connection.activate()
 
     def client_unsent(self, connection_id: int, size: int, now: int) -> None:
         """Reports how many bytes of replies the client's socket has not taken.
@@ -198,7 +218,7 @@ class Gateway:
             self._memory.set_unsent(connection_id, size, now)
             connection.is_writable = not size
             if connection.is_writable:
-                self._active[connection_id] = connection
+                connection.activate()
 
     def client_progressed(self, connection_id: int, now: int) -> None:
         """Reports that a client with unread replies is still sending, so that it is not evicted."""
@@ -228,7 +248,7 @@ class Gateway:
     @property
     def waiting_since(self) -> int | None:
         """When the timeout of the oldest request began; None if everything is answered."""
-        return self._pending.waiting_since
+        return self._timeouts.waiting_since
 
     def withhold_data(self, refusal: bytes, now: int) -> None:
         """Lets no client get anything more that comes from the state; `advance` needs the refusal.
@@ -246,14 +266,14 @@ class Gateway:
         ]
         self._authorizer.refusal = refusal
         if not is_reporting:
-            self._pending.expire(now, refusal=refusal, finishes_begun=False, is_hopeless=False)
+            self._timeouts.expire(now, refusal=refusal, finishes_begun=False, is_hopeless=False)
 
     @property
     def is_idle(self) -> bool:
         """Whether every request is answered and every answer was given out."""
-        if self._active or self._wanting_room or self._reporter.is_paused:
+        if self._active or self._reporter.is_paused or self._pending.unanswered:
             return False
-        if not self._pending.is_empty or not self._reads.is_empty:
+        if self._reads.needs_state or self._reads.wanting_room:
             return False
         return not any(connection.unread for connection in self._connections.values())
 
@@ -275,10 +295,6 @@ class Gateway:
             or not self._memory.may_read(connection.id)
         )
 
-    def _has_enough(self, connection: Connection) -> bool:
-        """Whether earlier requests of this client have to be answered first."""
-        return bool(connection.unread) or connection.is_full
-
     # ------------------------------------------------------------------ requests
 
     def client_data(self, connection_id: int, data: bytes, now: int) -> bool:
@@ -296,10 +312,10 @@ class Gateway:
         self._statistics.commands += len(requests)
         connection.unread.extend(requests)
         self._dispatcher.read_requests(connection, now)
-        if not requests and not connection.hold and self.is_unauthenticated(connection_id):
+        if not requests and connection.wait is None and self.is_unauthenticated(connection_id):
             self._authorizer.count_refusal(connection, now)  # such as empty lines without end
         if connection.unread or connection.has_output or connection.closing:
-            self._active[connection_id] = connection
+            connection.activate()
         return self._is_congested(connection)
 
     def missing_bytes(self, connection_id: int) -> int:
@@ -354,9 +370,9 @@ class Gateway:
 
     def take_report(self, report: Report, now: int) -> None:
         """Takes in what became of an operation or a read."""
-        if report.ticket < 0:
+        if report.ticket in self._user_reads.waiting:
             self._known.mark_caught_up()
-            self._holds.read_ready(report.ticket)
+            self._user_reads.read_ready(report.ticket)
         else:
             self._pending.take_report(report, now)
 
@@ -388,9 +404,9 @@ class Gateway:
             ready: gets the work for the driver.
             now: the present time.
             can_submit: whether there is a leader for operations.
-            refusal: see `PendingRequests.expire`.
-            finishes_begun: see `PendingRequests.expire`.
-            is_hopeless: see `PendingRequests.expire`.
+            refusal: see `Timeouts.expire`.
+            finishes_begun: see `Timeouts.expire`.
+            is_hopeless: see `Timeouts.expire`.
 
         Returns:
             Whether the replica got new reads.
@@ -399,49 +415,46 @@ class Gateway:
         self._follow_users(ready, now, can_submit=can_submit)
         if self._backups.deadline is not None:
             self._backups.expire(now)
-        self._holds.release_due(now)
+        self._waits.end_due(now)
         dispatcher = self._dispatcher
-        dispatcher.finish_transactions(now)
         if self._monitors.count:
-            dispatcher.killed += self._monitors.deliver(self._authorizer.may_monitor, self._active)
+            dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
         if self._is_quiet(now, can_submit=can_submit):
             return False
-        self._evict_stalled(ready, now)
-        while dispatcher.killed:
-            killed = dispatcher.killed.pop()
-            if killed in self._connections:
-                ready.killed.append(killed)
-                self.close_connection(killed, now)
+        if self._memory.is_at_a_limit:
+            self._evict_stalled(ready, now)
+        if dispatcher.killed:
+            self._close_killed(ready, now)
         # In the middle of a report, no request may time out or be submitted again.
         is_reporting = self._reporter.is_paused
         if not is_reporting:
             if self.shedding.leaving and refusal is None:
-                self._pending.time_out_requests_of(self.shedding.leaving)
-            self._pending.expire(
+                self._timeouts.expire_all_of(self.shedding.leaving)
+            self._timeouts.expire(
                 now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
             )
-        for slot in self._pending.take_settled():
-            self._send_reply(slot, ready)
-        self._serve_active(ready, now)
+        self._responder.send_settled(ready, now)
+        if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
+            self._close_killed(ready, now)
+        self._responder.serve_active(ready, now)
         self._relay_commands(ready)
         dispatcher.hand_over(ready)
-        has_reads, self._holds.has_new_reads = self._holds.has_new_reads, False
-        return (not is_reporting and self._pending.submit(now, can_submit=can_submit)) or has_reads
+        return not is_reporting and self._pending.submit(now, can_submit=can_submit)
 
     def deadline(self, now: int) -> int | None:
         """Returns when `advance` has something to do; at once if a connection can make progress."""
         if (
             self._active
             or self._reporter.is_paused
-            or not self._reads.is_empty
+            or self._reads.needs_state
             or self._dispatcher.has_effects
-            or self._monitors.has_work
-            or (self._wanting_room and self._memory.has_room_next_turn)
+            or (self._reads.wanting_room and self._memory.has_room_next_turn)
         ):
             return now
-        due = earliest(self._memory.deadline(), self._pending.deadline(now))
+        due = earliest(self._timeouts.deadline(now), self._pending.retry_deadline())
+        due = earliest(due, self._memory.deadline())
         due = earliest(due, self._backups.deadline)
-        return earliest(due, self._holds.deadline())
+        return earliest(due, self._waits.deadline())
 
     @property
     def has_answers(self) -> bool:
@@ -462,97 +475,28 @@ class Gateway:
                 self.finish_connection(connection_id)
 
     def _is_quiet(self, now: int, *, can_submit: bool) -> bool:
-        """Whether there is nothing to do for any client: so it is on most followers."""
+        """Whether there is nothing to do for any client, as on most followers."""
         return (
             not self._active
             and not self._dispatcher.has_effects
-            and not self._wanting_room
+            and not self._reads.wanting_room
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)
         )
 
     def _evict_stalled(self, ready: GatewayReady, now: int) -> None:
-        """Evicts clients that take up memory which others need, and make no progress."""
-        if self._memory.preferred is not None:
-            connection = self._connections[self._memory.preferred]
-            # It cannot send more before earlier requests are answered, its own or, if this one is
-            # large, those of others. That is no excuse if it does not read its replies.
-            waits = self._has_enough(connection) or not self._memory.may_read(connection.id)
-            if connection.is_writable and not connection.closing and waits:
-                self._memory.excuse_preferred(now)
-        evicted = self._memory.take_evicted(now)
-        for connection_id in evicted:
+        for connection_id in stalled_connections(self._memory, self._connections, now):
             self.close_connection(connection_id, now)
+            ready.evicted.append(connection_id)
             self._statistics.evicted_clients += 1
-        ready.evicted += evicted
-        if self._memory.is_full_of_requests:
-            self._evict_for_requests(ready, now)
 
-    def _evict_for_requests(self, ready: GatewayReady, now: int) -> None:
-        # A read that is ready has no deadline, and waits for as long as its client does not read.
-        # This needs no deadline either: a turn follows when other requests are answered.
-        for connection_id in self._memory.stalled(now):
-            if not self._memory.is_full_of_requests:
-                break
-            if self._connections[connection_id].pending_bytes:
+    def _close_killed(self, ready: GatewayReady, now: int) -> None:
+        killed = self._dispatcher.killed
+        while killed:
+            connection_id = killed.pop()
+            if connection_id in self._connections:
+                ready.killed.append(connection_id)
                 self.close_connection(connection_id, now)
-                ready.evicted.append(connection_id)
-                self._statistics.evicted_clients += 1
-
-    def _send_reply(self, slot: ReplySlot, ready: GatewayReady) -> None:
-        connection = slot.connection
-        if connection.is_gone:
-            return
-        reply = connection.take_only_reply(slot)
-        if reply is not None:
-            ready.replies.append((connection.id, reply))
-        else:
-            connection.settle(slot)
-            self._active[connection.id] = connection
-            self._pending.write_settled(connection)
-
-    def _serve_active(self, ready: GatewayReady, now: int) -> None:
-        """Does what can be done for clients; those that waited for room come first.
-
-        They are served in turn: one that needs more room than there is goes behind the others.
-        """
-        if not self._active and not self._wanting_room:
-            return
-        active = self._active.copy()
-        self._active.clear()
-        for _ in range(len(self._wanting_room)):
-            if self._memory.is_full_of_replies:
-                break
-            connection_id, connection = self._wanting_room.popitem(last=False)
-            active.pop(connection_id, None)
-            self._serve(connection, ready, now)
-        for connection in active.values():
-            self._serve(connection, ready, now)
-
-    def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
-        slot = connection.only_ready_read
-        if slot is not None:  # by far the most frequent
-            if self._reads.answer(slot, now):
-                self._send_reply(slot, ready)
-            return
-        waits_for_state = not self._answer_reads(connection, now)
-        if connection.backlog:
-            self._pending.begin_backlog(connection, now)
-        if connection.unread or connection.final_reply is not None:
-            self._dispatcher.read_requests(connection, now)
-        output = connection.take_output()
-        if output:
-            ready.replies.append((connection.id, output))
-        if connection.is_idle:
-            if connection.closing:
-                ended = ready.broken if connection.final_reply else ready.closing
-                ended.append(connection.id)
-        elif waits_for_state:
-            pass  # the queue of reads activates it
-        elif connection.next_ready_read() is not None and self._memory.is_full_of_replies:
-            self._wanting_room[connection.id] = connection
-        elif connection.can_progress:
-            self._active[connection.id] = connection  # the rest in another turn
 
     def _relay_commands(self, ready: GatewayReady) -> None:
         for ticket, question in self._pending.take_relays():
@@ -562,11 +506,3 @@ class Gateway:
                 self.relay_answered(ticket, no_member)
             else:
                 ready.questions.append((ticket, address, question))
-
-    def _answer_reads(self, connection: Connection, now: int) -> bool:
-        """Answers ready reads while there is room; returns False if one waits for the state."""
-        while (slot := connection.next_ready_read()) is not None and connection.room > 0:
-            if not self._reads.answer(slot, now):
-                return False
-            connection.settle(slot)
-        return True

@@ -6,7 +6,8 @@ import pytest
 from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, START_MS, encode
 
-from quorate.node.monitoring.monitors import MAX_MONITOR_BYTES, MAX_MONITORS
+from quorate.node.connections.connection import MAX_PUSH_BYTES
+from quorate.node.monitoring.monitors import MAX_MONITORS
 
 
 @pytest.fixture
@@ -110,7 +111,7 @@ def test_monitor_that_does_not_read_is_ended_and_others_are_not(cluster, client,
         call("MONITOR", by=each)
         each.let_replies_pile_up()
     request = encode("EXISTS", *[b"\0" * 1000] * 25)  # makes a line of 100 kB
-    count = MAX_MONITOR_BYTES // 100_000 + 5
+    count = MAX_PUSH_BYTES // 100_000 + 5
     for number in range(count):
         client.send_raw(request)
         cluster.settle()

@@ -9,8 +9,7 @@ from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.kv.acl.users import hash_password
 from quorate.node.auth.failed_logins import FREE_FAILURES
-from quorate.node.authorizer import FREE_REFUSALS, REFUSALS_PER_S
-from quorate.node.connections.waits import MAX_WAITING_UNAUTHENTICATED
+from quorate.node.authorizer import FREE_REFUSALS, MAX_WAITING_UNAUTHENTICATED, REFUSALS_PER_S
 from quorate.node.limits import NodeLimits
 from quorate.server.ports.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels

@@ -119,7 +119,7 @@ def test_joined_size_is_bounded():
     client.send_raw(command * (3 * most))
     pending = server.node.gateway._pending  # noqa: SLF001 - how they are kept is seen nowhere else
     server.read_clients()
-    for slot in pending._unanswered:  # noqa: SLF001
+    for slot in pending.unanswered:
         slots.add(slot)
         assert slot.size <= MAX_JOINED_BYTES
     assert len(slots) >= 3

@@ -2,9 +2,7 @@
 
 from quorate.kv.formats.entries import encode_request
 from quorate.node.auth.known_users import KnownUsers
-from quorate.node.connections.connection import Answers, Connection, ReplySlot
-from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import Write
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.levels import Since
@@ -14,13 +12,10 @@ from quorate.wire.resp_reply import OK
 class AdminSetter:
     """Sends the change as the write of a client that has disconnected."""
 
-    def __init__(
-        self, known: KnownUsers, pending: PendingRequests, limits: NodeLimits, memory: ClientMemory
-    ) -> None:
+    def __init__(self, known: KnownUsers, pending: PendingRequests, limits: NodeLimits) -> None:
         self._known = known
         self._pending = pending
         self._limits = limits
-        self._memory = memory
         self._slot: ReplySlot | None = None
         self._next_at = 0
 
@@ -37,10 +32,7 @@ class AdminSetter:
                 self._known.mark_admin_set()
         elif slot is None and can_submit and now >= self._next_at:
             self._next_at = now + self._limits.command_timeout_us
-            connection = Connection(0, self._limits, self._memory, Answers())
-            connection.is_gone = True
-            write = Write(encode_request(change))
-            self._slot = self._pending.add(connection, write, size=0, now=now)
+            self._slot = self._pending.add_own(encode_request(change), now)
             what = (
                 "with all permissions (--reset-admin)" if change.resets else "in case it has none"
             )

@@ -3,7 +3,7 @@
 1. `BEGIN` is a linearizable read. When it is confirmed, this node has applied every write that was
    acknowledged before, and a snapshot from then on has them all.
 2. `PROGRESS` tells how far the snapshot is taken and checked.
-3. Each `READ` answers the next piece. While the disk has not delivered it, the connection is held.
+3. Each `READ` answers the next piece. While the disk has not delivered it, the connection waits.
 
 A backup keeps its snapshot on the disk even when newer ones replace it. So a node has one backup at
 a time, which ends with its last piece, with its connection, or after `IDLE_US` without a command.
@@ -31,7 +31,8 @@ from quorate.node.backup_jobs import (
 )
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.requests import EMPTY_QUERY, Read
-from quorate.node.connections.waits import Holds
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
 from quorate.node.monitoring.audit import describe_client
 from quorate.node.ready import GatewayReady
 from quorate.protocol.replies import OK, ErrorReply, Reply
@@ -95,18 +96,18 @@ class Backups:
 
     Args:
         replica: takes snapshots.
-        holds: lets a connection wait for the disk.
+        waits: wakes a connection that waits for the disk.
 
     Attributes:
         deadline: when to call `expire`; None without a backup. Read-only.
         jobs: what `hand_over` has for the driver; read-only.
     """
 
-    def __init__(self, replica: Replica[Query, Reply], holds: Holds) -> None:
+    def __init__(self, replica: Replica[Query, Reply], waits: WaitList) -> None:
         self.deadline: int | None = None
         self.jobs: list[BackupJob] = []
         self._replica = replica
-        self._holds = holds
+        self._waits = waits
         self._numbers = count(1)
         self._download: _Download | None = None
         self._failed_connection = 0  # has yet to learn that its snapshot cannot be read
@@ -146,15 +147,17 @@ class Backups:
             self._replica.request_snapshot()
         return OK
 
-    def hold_for_piece(self, connection: Connection, arguments: list[bytes], now: int) -> bool:
-        """Holds a connection if it asks for a piece that is not here; returns whether it has."""
+    def wait_for_piece(
+        self, connection: Connection, arguments: list[bytes], now: int
+    ) -> Wait | None:
+        """Returns the wait of a connection that asks for a piece that is not here."""
         download = self._download_of(connection)
         if download is None or download.pieces or not download.is_fetching:
-            return False
+            return None
         if arguments[1].upper() != b"READ":
-            return False
+            return None
         self.deadline = now + IDLE_US
-        return self._holds.delay(connection, self.deadline, is_unauthenticated=False)
+        return Wait(WaitReason.BACKUP_PIECE, self.deadline)
 
     def answer(self, connection: Connection, arguments: list[bytes], now: int) -> Reply:
         """Executes `PROGRESS` or `READ`."""
@@ -230,7 +233,7 @@ class Backups:
                 download.fetched += len(data)
                 starts = range(0, len(data), PIECE_BYTES)
                 download.pieces.extend(data[start : start + PIECE_BYTES] for start in starts)
-                self._holds.release(download.connection)
+                self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)
             case BackupFailed():
                 self._failed_connection = download.connection.id
                 self._end(download)
@@ -267,4 +270,4 @@ class Backups:
     def _end(self, download: _Download) -> None:
         self._download = self.deadline = None
         self.jobs.append(CloseBackup(download.number))
-        self._holds.release(download.connection)
+        self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)

@@ -124,7 +124,7 @@ class LocalCommands:
             reply = self._about_the_cluster(command.name, arguments, connection, len(clients), now)
         else:
             if command.name == "reset":
-                self.meter.monitors.remove(connection.id)
+                self.meter.monitors.remove(connection)
             reply = _about_the_connection(command, arguments, connection, level)
         # HELLO and RESET change the protocol of their own reply.
         encoded = encode_reply(reply, connection.state.protocol)

@@ -16,7 +16,7 @@ from quorate.wire.resp_reply import encode_error
 
 
 class LocalCalls:
-    """Holds a connection until its transaction has an outcome.
+    """The local commands of a transaction that has no outcome yet.
 
     Args:
         slot: gets the reply to `EXEC`.
@@ -32,7 +32,6 @@ class LocalCalls:
         self._database_after = queue.database_or(state.database)
         if self._database_after != self._database_before:
             state.database = None  # stays so after a timeout: either database could be wrong
-        slot.connection.awaited = slot
 
     def finish(self, execute: Callable[[list[bytes]], bytes], max_reply_bytes: int) -> None:
         """Executes the local commands if the log has executed the others, and completes the reply.
@@ -44,7 +43,6 @@ class LocalCalls:
         reply, connection = self.slot.reply, self.slot.connection
         if not reply or (reply.startswith(b"-") and not reply.startswith(b"-EXECABORT ")):
             return
-        connection.awaited = None  # frees the reply as soon as it is sent
         if reply.startswith((b"*-1", b"_", b"-")):  # a watched key has changed, or it was undone
             connection.state.database = self._database_before
             return

@@ -6,13 +6,15 @@ reads with a write right behind them can run with it (`replica.reads.ReadsBefore
 pipeline that alternates reads and writes runs as a whole. Plain writes and `ONCE` wait for each
 other, because they use different sessions, each of which keeps only its own order. Requests that
 have to wait are in a backlog, with everything behind them.
+
+Before a request gets that far, the whole connection may wait for something else: see `wait`.
+Anything but a reply reaches the client by `Connection.push`.
 """
 
 from collections import deque
 from typing import Final
 
 from quorate.kv.table.definition import Command
-from quorate.node.connections.auth_state import AuthState
 from quorate.node.connections.error_counts import ErrorCounts
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.request_sizes import ANSWER_BYTES
@@ -26,7 +28,8 @@ from quorate.node.connections.requests import (
     Write,
 )
 from quorate.node.connections.shown_arguments import shown_arguments
-from quorate.node.connections.state import ConnectionState
+from quorate.node.connections.state import AuthState, ConnectionState
+from quorate.node.connections.wait import Wait
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
@@ -36,6 +39,12 @@ KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
+
+MAX_PUSH_BYTES: Final = 8 * 1024 * 1024
+"""Of the pushes that wait for one connection."""
+_PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
+"""Pushes count as replies once they leave their queue. So they take little of that memory."""
+_PUSH_OVERHEAD_BYTES: Final = 56
 
 
 class ReplySlot:
@@ -164,38 +173,38 @@ class Connection:
         written_bytes: of the plain writes that began since nothing was running.
         reserved_bytes: for replies to reads that run with writes, since then.
         is_incomplete: whether only the beginning of a request has arrived.
-        awaited: while this has no reply, later requests are not looked at.
-        hold: while this is not 0, neither; see `holds`.
-        is_throttled: whether the first request of the backlog waits in `slow_writes`.
+        wait: why `unread` is not looked at for now; None if the connection does not wait.
         received: how many requests have arrived.
-        auth: belongs to the guard.
+        auth: belongs to the `Authorizer`.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
+        has_lost_push: a push found no room, so the connection has to end at once.
     """
 
     __slots__ = (
+        "_active",
         "_answers",
         "_limits",
         "_memory",
         "_output",
         "_output_bytes",
         "_pending",
+        "_push_bytes",
+        "_pushes",
         "_sendable_bytes",
         "_slots",
         "active_at",
         "addresses",
         "answered_at",
         "auth",
-        "awaited",
         "backlog",
         "closing",
         "command",
         "final_reply",
-        "hold",
+        "has_lost_push",
         "id",
         "is_gone",
         "is_incomplete",
-        "is_throttled",
         "is_writable",
         "opened_at",
         "parser",
@@ -206,6 +215,7 @@ class Connection:
         "served_at",
         "state",
         "unread",
+        "wait",
         "written_bytes",
     )
 
@@ -215,6 +225,8 @@ class Connection:
         limits: NodeLimits,
         memory: ClientMemory,
         answers: Answers,
+        active: "dict[int, Connection]",
+        *,
         addresses: tuple[str, str] = ("", ""),
         now: int = 0,
     ) -> None:
@@ -237,30 +249,34 @@ class Connection:
         self.pending_bytes = 0
         self.is_writable = True
         self.is_incomplete = False
-        self.awaited: ReplySlot | None = None
-        self.hold = 0
-        self.is_throttled = False
+        self.wait: Wait | None = None
         self.received = 0
         self.auth = AuthState()
         self.closing = False
         self.is_gone = False
+        self.has_lost_push = False
         self._limits = limits
         self._memory = memory
         self._answers = answers
+        self._active = active
         self._slots: deque[ReplySlot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
         self._sendable_bytes = 0
         self._output_bytes = 0  # of all replies that exist
+        self._pushes: deque[bytes] | None = None  # an empty deque takes 700 bytes
+        self._push_bytes = 0
+
+    def activate(self) -> None:
+        """Has the node serve this connection at the next opportunity."""
+        self._active[self.id] = self
 
     # ------------------------------------------------------------------ limits
 
     @property
     def is_full(self) -> bool:
         """Whether no more requests should be looked at for now."""
-        if not self.is_writable or self.hold:
-            return True
-        if self.awaited is not None and self.awaited.reply is None:
+        if not self.is_writable or self.wait is not None:
             return True
         if self._output_bytes > 0 and (
             self._output_bytes >= self._limits.connection_output_bytes
@@ -313,11 +329,11 @@ class Connection:
 
     @property
     def can_progress(self) -> bool:
-        """Whether something can be done for this client at once."""
+        """Whether a request can be handled, a read answered, or a push sent at once."""
         return (
             (bool(self.unread) and not self.is_full)
-            or (bool(self.backlog) and not self.is_throttled and self.may_begin(self.backlog[0][0]))
             or (self.room > 0 and self.next_ready_read() is not None)
+            or self.can_push
         )
 
     # ------------------------------------------------------------------ requests
@@ -408,6 +424,7 @@ class Connection:
             or self.backlog
             or self.closing
             or self.final_reply is not None
+            or self._push_bytes
         ):
             return None
         reply = slot.reply
@@ -467,8 +484,10 @@ class Connection:
         return self._slots[0] if self._slots and self._slots[0].read is not None else None
 
     def take_output(self) -> bytes:
-        """Returns the replies that can be sent: all before the first missing one."""
+        """Returns what can be sent: the replies before the first missing one, then pushes."""
         self._collect()
+        if self._push_bytes and self.can_push:
+            self._collect_pushes()
         if not self._output:
             return b""
         output = b"".join(self._output)
@@ -503,6 +522,52 @@ class Connection:
         self._output_bytes += size
         self._memory.add_reply(size)
 
+    # ------------------------------------------------------------------ pushes
+
+    def push(self, message: bytes) -> None:
+        """Queues an encoded message that is no reply. Many connections may share its bytes.
+
+        Pushes keep their order and overtake no reply. They leave the queue only as fast as the
+        client reads. If there is no room for one, the connection ends, so no client sees a gap.
+        """
+        if self.closing or self.has_lost_push:
+            return
+        self.activate()
+        if self._push_bytes > MAX_PUSH_BYTES or (
+            not self.is_writable and self._memory.is_full_of_pushes
+        ):
+            self.drop_pushes()
+            self.has_lost_push = True
+            return
+        if self._pushes is None:
+            self._pushes = deque()
+        self._pushes.append(message)
+        self._count_pushes(_PUSH_OVERHEAD_BYTES + len(message))
+
+    @property
+    def can_push(self) -> bool:
+        """Whether pushes wait, and the client has got all replies and is reading."""
+        return self._push_bytes > 0 and self.is_writable and not self._slots and not self.closing
+
+    def drop_pushes(self) -> None:
+        """Drops the pushes that wait."""
+        self._count_pushes(-self._push_bytes)
+        self._pushes = None
+
+    def _collect_pushes(self) -> None:
+        pushes, size = self._pushes, 0
+        while pushes and size < _PUSH_BYTES_AT_A_TIME:
+            message = pushes.popleft()
+            self._output.append(message)
+            self._count_pushes(-_PUSH_OVERHEAD_BYTES - len(message))
+            size += len(message)
+        self._add_reply(size)
+        self._unblock(size)
+
+    def _count_pushes(self, change: int) -> None:
+        self._push_bytes += change
+        self._memory.push_bytes += change
+
     # ------------------------------------------------------------------ the end
 
     def slots_not_running(self) -> list[ReplySlot]:
@@ -521,6 +586,7 @@ class Connection:
         self.backlog.clear()
         self._slots.clear()
         self._output.clear()
+        self.drop_pushes()
         self._unblock(self._output_bytes - self._sendable_bytes)
         self._memory.drop_replies(self._output_bytes)
         self._output_bytes = self._sendable_bytes = 0

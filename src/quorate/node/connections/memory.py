@@ -6,7 +6,8 @@ thousands of connections, each kind needs a limit for all of them too. When such
 clients that take up a part of that memory get nothing more until there is room. A client that makes
 no progress meanwhile is evicted. A slow client that makes progress is not.
 
-There is also one limit on unanswered requests, most of which do not wait for a client.
+There is also one limit on unanswered requests, most of which do not wait for a client, and one on
+pushes that wait for their connections.
 """
 
 from collections import OrderedDict
@@ -36,12 +37,14 @@ class ClientMemory:
         pending_bytes: of all unanswered requests. Callers change this and the next directly,
             because they change with every request.
         new_reply_bytes: of replies that went to their sockets at once in this turn.
+        push_bytes: of pushes that wait in their connections, which change it.
     """
 
     def __init__(self, limits: NodeLimits) -> None:
         self._limits = limits
         self.pending_bytes = 0
         self.new_reply_bytes = 0
+        self.push_bytes = 0
         self._reply_bytes = 0
         self._blocked_bytes = 0
         self._handed_out = 0
@@ -131,6 +134,16 @@ class ClientMemory:
         if connection == self._preferred:
             self._preferred_progress_at = now
 
+    # ------------------------------------------------------------------ pushes
+
+    @property
+    def is_full_of_pushes(self) -> bool:
+        """Whether clients that do not read should get no more pushes.
+
+        Waiting pushes have as much memory as replies, but apart from them, so they delay no reply.
+        """
+        return self.push_bytes >= self._limits.node_output_bytes
+
     # ------------------------------------------------------------------ requests
 
     @property
@@ -178,6 +191,13 @@ class ClientMemory:
         )
 
     # ------------------------------------------------------------------ eviction
+
+    @property
+    def is_at_a_limit(self) -> bool:
+        """Whether any client may have to be evicted."""
+        return self._preferred is not None or (
+            bool(self._unsent) and (self.is_full_of_replies or self.is_full_of_requests)
+        )
 
     def forget(self, connection: int, now: int) -> None:
         """Removes a connection that has ended."""

@@ -1,13 +1,8 @@
-"""The requests that clients wait for: begins and submits them, and answers them when they time out.
+"""The requests that need other servers: begins and submits them, and takes their outcomes.
 
-Each request that needs other servers passes through here: a `ReplySlot` keeps its place in the
-order of replies; it begins at once or waits in its connection's backlog; the replica reports its
-outcome; and after `command_timeout_us` without an outcome it is answered with an error.
-
-While long commands keep the node busy, requests just wait. Only a plain write does not wait for
-longer than half as long again: after 5 s of silence redis-py sends it a second time. So a slow one
-that has waited a whole timeout for its turn is deferred for another, after which such a client has
-disconnected, and its write is dropped.
+A `ReplySlot` keeps the place of each in the order of replies. The request begins at once, or waits
+in its connection's backlog. It ends with the outcome that the replica reports, or is abandoned
+(`timeouts`).
 """
 
 from collections import OrderedDict
@@ -38,8 +33,6 @@ from quorate.node.requests.session_requests import Calls, PendingCall
 from quorate.node.requests.slow_writes import SlowWrites
 from quorate.protocol.replies import Reply
 from quorate.raft.deadlines import earliest
-from quorate.raft.entry import LARGE_DATA_BYTES
-from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
 from quorate.replica.outcomes import (
     Completed,
     Interrupted,
@@ -61,19 +54,21 @@ PendingRequest = PendingWrite | PendingCall | PendingRead | PendingRelay
 
 
 class PendingRequests:
-    """All unanswered requests of a node.
+    """All unanswered requests of a node. The attributes are read-only.
 
     Args:
         replica: executes them.
         own_session: carries the writes of plain connections.
         limits: of this node.
         memory: counts the requests.
-        active: gets the connections, by id, for which something can be done now.
 
     Attributes:
-        extends_deadlines: whether requests do not time out while parts of large messages move
-            between this node and others. So it is from level 2 on.
-        slow_writes: read-only.
+        unanswered: in the order of their deadlines; None for a request in its backlog.
+        slow_writes: bounds the requests that may take long.
+        refusal: the answer to all requests while this node cannot serve.
+        is_busy: whether long commands keep the node busy.
+        busy_at: when they last did.
+        is_leaving: whether the node is about to end.
     """
 
     def __init__(
@@ -82,44 +77,27 @@ class PendingRequests:
         own_session: OwnSession,
         limits: NodeLimits,
         memory: ClientMemory,
-        active: dict[int, Connection],
     ) -> None:
-        self.extends_deadlines = False
+        self.unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
+        self.slow_writes = SlowWrites()
+        self.refusal: bytes | None = None
+        self.is_busy = False
+        self.busy_at = -1
+        self.is_leaving = False
         self._replica = replica
         self._own_session = own_session
         self._limits = limits
         self._memory = memory
-        self._active = active
         self._calls = Calls(limits)
-        self.slow_writes = SlowWrites()
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
         self._new_reads: dict[int, Query | None] = {}
         self._tickets = count(1)
-        # In the order of their deadlines; None while a request is in its backlog.
-        self._unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
         self._needs_commit_index = False
         self._can_submit = False
-        self._is_leaving = False
-        self._refusal: bytes | None = None
-        self._finishes_begun = False
-        self._busy_at = -1  # when long commands last kept the node busy
-        self._is_busy = False
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether everything is answered."""
-        return not self._unanswered
-
-    @property
-    def waiting_since(self) -> int | None:
-        """When the timeout of the oldest request began; None if everything is answered."""
-        if not self._unanswered:
-            return None
-        return next(iter(self._unanswered)).deadline - self._limits.command_timeout_us
 
     def is_quiet(self, now: int, *, can_submit: bool) -> bool:
         """Whether everything is answered, and this node's own session needs nothing either.
@@ -128,14 +106,21 @@ class PendingRequests:
             now: the present time.
             can_submit: see `submit`, which has to learn each change.
         """
-        if self._unanswered or can_submit != self._can_submit:
+        if self.unanswered or self._new_reads or can_submit != self._can_submit:
             return False
         due = self._own_session.deadline()
         return due is None or now < due
 
+    def note_condition(self, now: int, refusal: bytes | None) -> None:
+        """Notes for this turn whether the node can serve, and whether it is busy."""
+        self.refusal = refusal
+        self.is_busy = self._replica.is_working(now)
+        if self.is_busy:
+            self.busy_at = now
+
     def leave(self) -> None:
         """Gives no request more time from now on, because the node is about to end."""
-        self._is_leaving = True
+        self.is_leaving = True
 
     # ------------------------------------------------------------------ requests begin
 
@@ -158,17 +143,32 @@ class PendingRequests:
         ):
             self._begin(request, slot)
         else:
-            self._unanswered[slot] = None
+            self.unanswered[slot] = None
             connection.backlog.append((request, slot))
         return slot
 
-    def add_first(self, command: bytes, now: int) -> ReplySlot:
-        """Begins a write as that of a client that has disconnected, ahead of the queued ones."""
-        connection = Connection(0, self._limits, self._memory, Answers())
+    def add_own(self, command: bytes, now: int) -> ReplySlot:
+        """Begins a write of the node itself, as that of a client that has disconnected."""
+        connection = Connection(0, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
-        slot = self.add(connection, Write(command), size=0, now=now)
+        return self.add(connection, Write(command), size=0, now=now)
+
+    def add_first(self, command: bytes, now: int) -> ReplySlot:
+        """Begins a write of the node itself, ahead of the writes that wait to be submitted."""
+        slot = self.add_own(command, now)
         self._own_session.move_last_to_front()
         return slot
+
+    def request_read_index(self) -> int:
+        """Begins a read that only brings the state up to date; returns its ticket."""
+        ticket = next(self._tickets)
+        self._new_reads[ticket] = None
+        return ticket
+
+    def cancel_read(self, ticket: int) -> None:
+        """Drops a read that needs no answer any more."""
+        if self._new_reads.pop(ticket, None) is None:
+            self._replica.cancel_read(ticket)
 
     @staticmethod
     def _join(before: PendingWrite, connection: Connection, request: Request, size: int) -> bool:
@@ -194,21 +194,30 @@ class PendingRequests:
         slot.connection.running[slot.kind] += 1
         if type(request) is Write:  # quicker than `match`, and every request passes here
             slot.connection.written_bytes += len(request.command)
-            self._unanswered[slot] = write = PendingWrite(slot, [request.command])
+            self.unanswered[slot] = write = PendingWrite(slot, [request.command])
             self._own_session.add(write)
             self._joinable = write
         elif type(request) is Read:
             ticket = next(self._tickets)
-            self._unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
+            self.unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
             self._new_reads[ticket] = request.query
         elif type(request) is SessionOperation:
-            self._unanswered[slot] = call = PendingCall(slot, request)
+            self.unanswered[slot] = call = PendingCall(slot, request)
             self._calls.add(call)
         else:
             assert isinstance(request, RelayedCommand)
             ticket = next(self._tickets)
-            self._unanswered[slot] = PendingRelay(ticket)
+            self.unanswered[slot] = PendingRelay(ticket)
             self._relays.add(ticket, request, slot)
+
+    # ------------------------------------------------------------------ the backlog
+
+    def can_begin_backlog(self, connection: Connection) -> bool:
+        """Whether the first request of a backlog waits neither for earlier ones nor in a lane."""
+        if not connection.backlog:
+            return False
+        request, slot = connection.backlog[0]
+        return slot not in self.slow_writes.waiting and connection.may_begin(request)
 
     def begin_backlog(self, connection: Connection, now: int) -> None:
         """Begins the requests of a backlog that do not have to wait any more."""
@@ -237,34 +246,38 @@ class PendingRequests:
                 self._begin_or_defer(slot, now)
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
-        """Begins a slow write, unless its client might send it again before it has the reply."""
+        """Begins a slow write, unless its client might send it again before it has the reply.
+
+        A plain write that has waited a whole timeout for its turn is deferred for another. By then
+        a client that would send it again has disconnected, and its write is dropped.
+        """
         connection, timeout_us = slot.connection, self._limits.command_timeout_us
         silence_us = now - max(slot.arrived_at, connection.answered_at)
         is_late = slot.kind is Write and silence_us >= timeout_us
         if is_late and connection.final_reply is not None:  # the client has closed its side
-            self._refuse_backlog(connection, arrived_by=now)
+            self.refuse_backlog(connection, arrived_by=now)
             return
-        if is_late and self._is_busy and silence_us < 2 * timeout_us:
+        if is_late and self.is_busy and silence_us < 2 * timeout_us:
             self.slow_writes.defer(slot, connection.backlog[0][0].cost_keys)
-            self._extend(slot, now)
+            self.restart_timeout(slot, now)
             return
         is_first = connection.answered_at <= slot.arrived_at
-        if self._is_busy and slot.kind is Write and is_first and not is_late:
+        if self.is_busy and slot.kind is Write and is_first and not is_late:
             self._begin(*connection.backlog.popleft())  # its timeout counts from its arrival
         else:
             self._begin(*self._take_from_backlog(connection, now))
         self.begin_backlog(connection, now)
 
-    def _extend(self, slot: ReplySlot, start: int) -> None:
+    def restart_timeout(self, slot: ReplySlot, start: int) -> None:
         """Lets the timeout of a request count from this time."""
-        if not self._is_leaving:
+        if not self.is_leaving:
             slot.deadline = start + self._limits.command_timeout_us
-            self._unanswered.move_to_end(slot)
+            self.unanswered.move_to_end(slot)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, ReplySlot]:
         """Removes the first request of a backlog. Its timeout counts from now."""
         request, slot = connection.backlog.popleft()
-        self._extend(slot, now)
+        self.restart_timeout(slot, now)
         return request, slot
 
     def _begin_with_write(self, connection: Connection, sizes: list[int], now: int) -> None:
@@ -276,11 +289,11 @@ class PendingRequests:
             slot.kind = ReadBeforeWrite
             connection.begin(slot)
             pending = PendingRead(next(self._tickets), slot, request, size)
-            self._unanswered[slot] = self._reads[pending.ticket] = pending
+            self.unanswered[slot] = self._reads[pending.ticket] = pending
             reads.append(pending)
         request, slot = self._take_from_backlog(connection, now)
         self._begin(request, slot)
-        write = self._unanswered[slot]
+        write = self.unanswered[slot]
         assert isinstance(write, PendingWrite)
         self._reads_with_writes.add(write, reads)
 
@@ -302,11 +315,11 @@ class PendingRequests:
             # A write was answered by the leader, but this follower has not learnt yet that it is
             # committed, and cannot answer the reads before it. A read index tells.
             self._needs_commit_index = False
-            self._new_reads[next(self._tickets)] = None
+            self.request_read_index()
         reads, self._new_reads = self._new_reads, {}
         for ticket, query in reads.items():
             self._replica.read(ticket, query)
-        self._can_submit = can_submit and self._refusal is None
+        self._can_submit = can_submit and self.refusal is None
         if self._can_submit:
             for attempt, operation in self._own_session.take_submissions(now):
                 ticket = next(self._tickets)
@@ -318,6 +331,12 @@ class PendingRequests:
                 self._calls.submitted(ticket, call)
                 self._replica.submit(ticket, call.operation)
         return bool(reads)
+
+    def retry_deadline(self) -> int | None:
+        """Returns when `submit` has something to repeat."""
+        if not self._can_submit:
+            return None
+        return earliest(self._own_session.deadline(), self._calls.deadline())
 
     def take_relays(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on to other members, each with its ticket."""
@@ -347,37 +366,37 @@ class PendingRequests:
 
     def _read_ready(self, ticket: int) -> None:
         """Lets a read be answered as soon as its reply can be sent."""
-        # With a refusal it stays unanswered, and `expire` refuses it.
-        pending = self._reads.pop(ticket, None) if self._refusal is None else None
+        # With a refusal it stays unanswered, and `Timeouts.expire` refuses it.
+        pending = self._reads.pop(ticket, None) if self.refusal is None else None
         if pending is None:
             return
         slot = pending.slot
-        del self._unanswered[slot]
+        del self.unanswered[slot]
         if slot.connection.is_gone:
             self._memory.pending_bytes -= slot.size
         else:
             slot.read = pending.read
-            self._active[slot.connection.id] = slot.connection
+            slot.connection.activate()
 
     def _read_answered(self, answer: ReadAnswered) -> None:
         pending = self._reads.pop(answer.ticket, None)
         if pending is None:
             return
         slot, connection = pending.slot, pending.slot.connection
-        del self._unanswered[slot]
+        del self.unanswered[slot]
         self._reads_with_writes.settled(pending)
         self._memory.pending_bytes -= slot.size
         reply = encode_reply(pending.read.reply(answer.result), slot.protocol)
         if not connection.is_gone:  # asked now, since the encoding may pause
             slot.reply = reply
             connection.settle(slot)
-            self._active[connection.id] = connection
+            connection.activate()
 
     def relay_answered(self, ticket: int, reply: Reply) -> None:
         """Takes in another member's reply."""
         slot = self._relays.answer(ticket, reply)
         if slot is not None and not slot.connection.is_gone:
-            self._active[slot.connection.id] = slot.connection
+            slot.connection.activate()
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
@@ -386,13 +405,13 @@ class PendingRequests:
         settled += self._calls.take_settled()
         settled += self._relays.take_settled()
         for slot in settled:
-            self._unanswered.pop(slot, None)
+            self.unanswered.pop(slot, None)
             self._memory.pending_bytes -= slot.size
-        if self._is_busy:
+        if self.is_busy:
             for slot in settled:
-                slot.connection.answered_at = self._busy_at
+                slot.connection.answered_at = self.busy_at
                 if slot.reply and not slot.reply.startswith(b"-"):
-                    slot.connection.served_at = self._busy_at
+                    slot.connection.served_at = self.busy_at
         if self.slow_writes.running:
             for slot in settled:
                 self.slow_writes.remove(slot)
@@ -402,14 +421,12 @@ class PendingRequests:
         return settled
 
     def _refuse_slow_writes(self, connection: Connection) -> None:
-        """Refuses those in a backlog, after the ceiling: each could take seconds, and fail too."""
+        """Refuses the slow writes behind one that took too much work: each could do the same."""
         kept: list[tuple[Request, ReplySlot]] = []
         while connection.backlog:
             request, _ = connection.backlog[0]
             if request.cost_keys and not self.slow_writes.are_quick(request.cost_keys):
-                self._refuse_first_of_backlog(
-                    connection, write_refusal=BEHIND_TOO_MUCH_WORK, read_refusal=READ_UNAVAILABLE
-                )
+                self._refuse_first_of_backlog(connection, BEHIND_TOO_MUCH_WORK)
             else:
                 kept.append(connection.backlog.popleft())
         connection.backlog.extend(kept)
@@ -424,176 +441,52 @@ class PendingRequests:
         for slot in connection.slots_not_running():
             self.slow_writes.remove(slot)
             self._memory.pending_bytes -= slot.size
-            self._unanswered.pop(slot, None)
+            self.unanswered.pop(slot, None)
 
-    # ------------------------------------------------------------------ timeouts and refusals
+    # ------------------------------------------------------------------ errors in place of outcomes
 
-    def expire(
-        self, now: int, *, refusal: bytes | None, finishes_begun: bool, is_hopeless: bool
-    ) -> None:
-        """Answers requests that have timed out or that this node cannot serve.
+    def abandon(self, slot: ReplySlot, refusal: bytes | None = None) -> None:
+        """Answers a request without its outcome.
 
         Args:
-            now: the present time.
-            refusal: the answer to all requests, because this node cannot reach a leader; None if
-                it can, or may soon.
-            finishes_begun: whether requests that were submitted before wait for their outcome
-                all the same.
-            is_hopeless: whether no request should wait any longer.
+            slot: of the request.
+            refusal: the reply, by default the error for a timeout. A write that may have been
+                executed, or may still be, gets `UNKNOWN` instead.
         """
-        self._refusal, self._finishes_begun = refusal, finishes_begun
-        self._is_busy = self._replica.is_working(now)
-        if self._is_busy:
-            self._busy_at = now
-        if refusal is not None:
-            self._refuse(refusal)
-        elif is_hopeless:
-            while self._unanswered:
-                self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
-        self._abandon_due(now)
-        for lost in self._reads_with_writes.take_lost(self._own_session.session):
-            del self._unanswered[lost.slot]
-            self._abandon(
-                lost.slot, lost, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
-            )
-
-    def time_out_requests_of(self, connections: dict[int, Connection]) -> None:
-        """Answers the requests of these connections, by id, as if their time had passed."""
-        if not any(each.is_running or each.backlog for each in connections.values()):
-            return
-        for slot, pending in list(self._unanswered.items()):
-            is_concerned = slot.connection.id in connections and slot in self._unanswered
-            if is_concerned and not isinstance(pending, PendingRelay):
-                del self._unanswered[slot]
-                self._abandon(
-                    slot, pending, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
-                )
-
-    def deadline(self, now: int) -> int | None:
-        """Returns when a request times out or has to be repeated."""
-        if self._refusal is not None and any(map(self._is_refused, self._unanswered.values())):
-            return now  # they began after the others were refused
-        due = self._due(next(iter(self._unanswered))) if self._unanswered else None
-        if self._can_submit:
-            due = earliest(due, self._own_session.deadline())
-            due = earliest(due, self._calls.deadline())
-        return due
-
-    def _due(self, slot: ReplySlot) -> int:
-        """Returns when a request times out: later if the node has been busy since it began."""
-        timeout_us, busy_at = self._limits.command_timeout_us, self._busy_at
-        if busy_at < slot.deadline - timeout_us or self._is_leaving:
-            return slot.deadline
-        return slot.deadline + timeout_us // 2
-
-    def _abandon_due(self, now: int) -> None:
-        """Abandons the requests that have timed out.
-
-        A request's time begins when it begins, so that a long pipeline gets the time that it takes.
-        But when one request of a connection has timed out, those that have waited behind it for as
-        long are abandoned too, and so are the slow writes that have waited for it.
-        """
-        timeout_us = self._limits.command_timeout_us
-        while self._unanswered:
-            slot, pending = next(iter(self._unanswered.items()))
-            if self._due(slot) > now:
-                return
-            connection = slot.connection
-            served_at, extends = connection.served_at, pending is not None and not self._is_leaving
-            if served_at is not None and slot.deadline < served_at + timeout_us and extends:
-                self._extend(slot, served_at)  # the client's timeout counts from that reply too
-                continue
-            if (
-                pending is None or self._makes_progress(slot, pending, now)
-            ) and not self._is_leaving:
-                self._extend(slot, now)
-                self.slow_writes.end_deferral(slot)
-                continue
-            self._abandon_first(write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE)
-            self._refuse_backlog(connection, arrived_by=now - timeout_us)
-            if slot in self.slow_writes.running:
-                for waiting in [*self.slow_writes.waiting]:
-                    self._refuse_backlog(waiting.connection, arrived_by=now - timeout_us)
-
-    def _refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
-        while connection.backlog and connection.backlog[0][1].arrived_at <= arrived_by:
-            self._refuse_first_of_backlog(
-                connection, write_refusal=NOT_EXECUTED, read_refusal=READ_UNAVAILABLE
-            )
-
-    def _makes_progress(self, slot: ReplySlot, pending: PendingRequest, now: int) -> bool:
-        """Whether a request waits for long commands, or for large data that is on its way."""
-        timeout_us, moved_at = self._limits.command_timeout_us, self._replica.moved_at
-        if self._is_busy and slot.kind is not Write:
-            return True
-        if not self.extends_deadlines:
-            return False
-        if self._replica.raft.handles_large_entry:
-            return True
-        if moved_at is not None and now < moved_at + timeout_us:
-            return True
-        if self._is_busy:
-            return False
-        # It may also be on its way to the disks. A transaction takes far less there than in memory.
-        size = sum(map(len, pending.commands)) if isinstance(pending, PendingWrite) else slot.size
-        writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
-        return now < slot.arrived_at + timeout_us + writing_us
-
-    def _refuse(self, refusal: bytes) -> None:
-        for slot, pending in list(self._unanswered.items()):
-            if slot in self._unanswered and self._is_refused(pending):
-                del self._unanswered[slot]
-                self._abandon(slot, pending, write_refusal=refusal, read_refusal=refusal)
-
-    def _is_refused(self, pending: PendingRequest | None) -> bool:
-        match pending:
-            case PendingWrite(seq=number) | PendingCall(submissions=number):
-                return not self._finishes_begun or number == 0
-            case PendingRelay():  # needs neither this node's state nor a leader
-                return False
-            case _:
-                return True
-
-    def _abandon_first(self, *, write_refusal: bytes, read_refusal: bytes) -> None:
-        """Settles the oldest request, with its refusal if it was not executed and never will be."""
-        slot, pending = self._unanswered.popitem(last=False)
-        self._abandon(slot, pending, write_refusal=write_refusal, read_refusal=read_refusal)
-
-    def _abandon(
-        self,
-        slot: ReplySlot,
-        pending: PendingRequest | None,
-        *,
-        write_refusal: bytes,
-        read_refusal: bytes,
-    ) -> None:
+        pending = self.unanswered.pop(slot)
         match pending:
             case PendingWrite():
                 self._reads_with_writes.write_abandoned(pending)
-                self._own_session.abandon(pending, write_refusal)
+                self._own_session.abandon(pending, refusal or NOT_EXECUTED)
             case PendingCall():
-                self._calls.abandon(pending, write_refusal)
+                self._calls.abandon(pending, refusal or NOT_EXECUTED)
             case PendingRelay(ticket=ticket):
                 self._relays.answer(ticket)
             case PendingRead(ticket=ticket):
                 del self._reads[ticket]
                 self._reads_with_writes.settled(pending)
-                if self._new_reads.pop(ticket, None) is None:
-                    self._replica.cancel_read(ticket)
-                slot.reply = read_refusal
+                self.cancel_read(ticket)
+                slot.reply = refusal or READ_UNAVAILABLE
                 self._refused_reads.append(slot)
             case None:
                 while slot.reply is None:  # earlier requests of the backlog first
-                    self._refuse_first_of_backlog(
-                        slot.connection, write_refusal=write_refusal, read_refusal=read_refusal
-                    )
+                    self._refuse_first_of_backlog(slot.connection, refusal)
 
-    def _refuse_first_of_backlog(
-        self, connection: Connection, *, write_refusal: bytes, read_refusal: bytes
-    ) -> None:
+    def abandon_lost_reads(self) -> None:
+        """Answers the reads that ran with writes of a session that has ended."""
+        for lost in self._reads_with_writes.take_lost(self._own_session.session):
+            self.abandon(lost.slot)
+
+    def refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
+        """Lets the requests of a backlog time out that had arrived by this time."""
+        while connection.backlog and connection.backlog[0][1].arrived_at <= arrived_by:
+            self._refuse_first_of_backlog(connection, None)
+
+    def _refuse_first_of_backlog(self, connection: Connection, refusal: bytes | None) -> None:
         _, slot = connection.backlog[0]
         self.slow_writes.remove(slot)
-        self._unanswered.pop(slot, None)
+        self.unanswered.pop(slot, None)
         self._memory.pending_bytes -= slot.size
-        connection.refuse_first_of_backlog(read_refusal if slot.kind is Read else write_refusal)
-        self._active[connection.id] = connection
+        timed_out = READ_UNAVAILABLE if slot.kind is Read else NOT_EXECUTED
+        connection.refuse_first_of_backlog(refusal or timed_out)
+        connection.activate()

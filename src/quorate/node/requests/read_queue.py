@@ -1,9 +1,11 @@
-"""Answers confirmed reads from the state; they wait here while the state is busy.
+"""Answers confirmed reads from the state. They wait here for the state, or for room for a reply.
 
 A read that may take long runs in slices, the encoding of its reply included. When the state is free
 again, quick reads come first, and then long ones in the order in which they began to wait.
 """
 
+from collections import OrderedDict
+from collections.abc import Iterator
 from typing import Final
 
 from quorate.kv.query import Query
@@ -23,13 +25,17 @@ class ReadQueue:
 
     Args:
         replica: has the state.
-        memory: counts the requests.
-        active: gets the connections, by id, for which something can be done now.
+        memory: counts the requests, and has the room for replies.
+        active: the connections for which something can be done now, by id. This puts them in order.
+
+    Attributes:
+        wanting_room: the connections with a read that waits for room, by id; read-only.
     """
 
     def __init__(
         self, replica: Replica[Query, Reply], memory: ClientMemory, active: dict[int, Connection]
     ) -> None:
+        self.wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._replica = replica
         self._jobs = replica.jobs
         self._memory = memory
@@ -41,9 +47,9 @@ class ReadQueue:
         self._last_served = 0  # the connection of the last long read
 
     @property
-    def is_empty(self) -> bool:
-        """Whether no read runs or waits."""
-        return not (self._quick or self._long) and self._running is None
+    def needs_state(self) -> bool:
+        """Whether a read runs, or waits for the state."""
+        return bool(self._quick or self._long) or self._running is not None
 
     def answer(self, slot: ReplySlot, now: int) -> bool:
         """Gives a read its reply, or returns False and activates its connection later."""
@@ -66,9 +72,24 @@ class ReadQueue:
         self._set_reply(slot, self._take_reply())
         return True
 
+    def lacks_room_for(self, connection: Connection) -> bool:
+        """Whether a connection has a ready read, and the node has no room for replies."""
+        return connection.next_ready_read() is not None and self._memory.is_full_of_replies
+
+    def wait_for_room(self, connection: Connection) -> None:
+        """Queues a connection for `take_while_room`."""
+        self.wanting_room[connection.id] = connection
+
+    def take_while_room(self) -> Iterator[Connection]:
+        """Yields queued connections in turn, each at most once, while there is room for replies."""
+        for _ in range(len(self.wanting_room)):
+            if self._memory.is_full_of_replies:
+                return
+            yield self.wanting_room.popitem(last=False)[1]
+
     def begin_turn(self) -> None:
         """Settles a long read that has ended, and activates the waiting connections."""
-        if self._jobs.is_busy or self.is_empty:
+        if self._jobs.is_busy or not self.needs_state:
             return
         slot = self._running
         if slot is not None:
@@ -76,7 +97,7 @@ class ReadQueue:
             if not slot.connection.is_gone:
                 self._set_reply(slot, reply)
                 slot.connection.settle(slot)
-                self._active[slot.connection.id] = slot.connection
+                slot.connection.activate()
         ordered = self._quick | self._long | self._active
         if self._last_served in ordered:
             ordered[self._last_served] = ordered.pop(self._last_served)
@@ -88,6 +109,7 @@ class ReadQueue:
         """Removes a client that has disconnected."""
         self._quick.pop(connection.id, None)
         self._long.pop(connection.id, None)
+        self.wanting_room.pop(connection.id, None)
 
     def _answer_at_once(self, slot: ReplySlot, read: Read) -> bool:
         """Answers a quick read; returns False if it is a long one, because its reply is large."""

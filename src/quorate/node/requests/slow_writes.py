@@ -113,11 +113,9 @@ class SlowWrites:
             lane.steps -= steps
         elif slot in self.waiting:
             del self.waiting.pop(slot).waiting[slot]
-            slot.connection.is_throttled = False
 
     def _queue(self, slot: ReplySlot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
         lane.waiting[slot], self.waiting[slot] = cost_keys, lane
-        slot.connection.is_throttled = True
 
     def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
         lane.steps += steps

@@ -15,7 +15,7 @@ from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 
 PROBE_TICKET: Final = 0
-"""Of the read. Clients' requests have positive tickets, and `holds` negative ones."""
+"""Of the read. The tickets of `PendingRequests` are positive."""
 CHECK_PERIOD_US: Final = 100_000
 ELECTION_TIMEOUTS: Final = 4
 """An election can take this many: up to two until it begins, and two more after a split vote."""

@@ -1,0 +1,157 @@
+"""Decides when an unanswered request gets an error: at its timeout, or if the node cannot serve it.
+
+A request times out after `command_timeout_us` without an outcome. The time counts from when it
+begins, so that a long pipeline gets the time that it takes. It counts again while large data is on
+its way, and while long commands keep the node busy. Only a plain write then waits no more than half
+a timeout longer: after 5 s of silence redis-py sends it a second time.
+"""
+
+from quorate.kv.query import Query
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.requests import Write
+from quorate.node.limits import NodeLimits
+from quorate.node.requests.pending import PendingRequest, PendingRequests
+from quorate.node.requests.records import PendingRelay, PendingWrite
+from quorate.node.requests.session_requests import PendingCall
+from quorate.protocol.replies import Reply
+from quorate.raft.entry import LARGE_DATA_BYTES
+from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
+from quorate.replica.replica import Replica
+
+
+class Timeouts:
+    """Abandons the requests of one node that should wait no longer.
+
+    Attributes:
+        extends_deadlines: whether requests get more time while parts of large messages move between
+            this node and others. Only a cluster of level 1 has no such messages.
+    """
+
+    def __init__(
+        self, pending: PendingRequests, replica: Replica[Query, Reply], limits: NodeLimits
+    ) -> None:
+        self.extends_deadlines = False
+        self._pending = pending
+        self._unanswered = pending.unanswered
+        self._slow_writes = pending.slow_writes
+        self._replica = replica
+        self._timeout_us = limits.command_timeout_us
+        self._finishes_begun = False
+
+    @property
+    def waiting_since(self) -> int | None:
+        """When the timeout of the oldest request began; None if everything is answered."""
+        if not self._unanswered:
+            return None
+        return next(iter(self._unanswered)).deadline - self._timeout_us
+
+    def deadline(self, now: int) -> int | None:
+        """Returns when `expire` has something to do."""
+        if not self._unanswered:
+            return None
+        is_refusing = self._pending.refusal is not None
+        if is_refusing and any(map(self._is_refused, self._unanswered.values())):
+            return now  # they began after the others were refused
+        return self._due(next(iter(self._unanswered)))
+
+    def expire(
+        self, now: int, *, refusal: bytes | None, finishes_begun: bool, is_hopeless: bool
+    ) -> None:
+        """Answers requests that have timed out or that this node cannot serve.
+
+        Args:
+            now: the present time.
+            refusal: the answer to all requests, because this node cannot reach a leader; None if
+                it can, or may soon.
+            finishes_begun: whether requests that were submitted before wait for their outcome in
+                spite of the refusal.
+            is_hopeless: whether no request should wait any longer.
+        """
+        pending = self._pending
+        self._finishes_begun = finishes_begun
+        pending.note_condition(now, refusal)
+        if refusal is not None:
+            for slot, request in list(self._unanswered.items()):
+                if slot in self._unanswered and self._is_refused(request):
+                    pending.abandon(slot, refusal)
+        elif is_hopeless:
+            while self._unanswered:
+                pending.abandon(next(iter(self._unanswered)))
+        self._abandon_due(now)
+        pending.abandon_lost_reads()
+
+    def expire_all_of(self, connections: dict[int, Connection]) -> None:
+        """Answers the requests of these connections, by id, as if their time had passed."""
+        if not any(each.is_running or each.backlog for each in connections.values()):
+            return
+        for slot, request in list(self._unanswered.items()):
+            is_concerned = slot.connection.id in connections and slot in self._unanswered
+            if is_concerned and not isinstance(request, PendingRelay):
+                self._pending.abandon(slot)
+
+    def _is_refused(self, request: PendingRequest | None) -> bool:
+        match request:
+            case PendingWrite(seq=number) | PendingCall(submissions=number):
+                return not self._finishes_begun or number == 0
+            case PendingRelay():  # needs neither this node's state nor a leader
+                return False
+            case _:
+                return True
+
+    def _due(self, slot: ReplySlot) -> int:
+        """Returns when a request times out: later if the node has been busy since it began."""
+        pending = self._pending
+        if pending.busy_at < slot.deadline - self._timeout_us or pending.is_leaving:
+            return slot.deadline
+        return slot.deadline + self._timeout_us // 2
+
+    def _abandon_due(self, now: int) -> None:
+        while self._unanswered:
+            slot, request = next(iter(self._unanswered.items()))
+            if self._due(slot) > now:
+                return
+            if self._pending.is_leaving or not self._extend(slot, request, now):
+                self._time_out(slot, now)
+
+    def _extend(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
+        """Gives a request that is due more time if there is a reason; returns whether it has."""
+        served_at = slot.connection.served_at
+        if (
+            request is not None
+            and served_at is not None
+            and slot.deadline < served_at + self._timeout_us
+        ):
+            self._pending.restart_timeout(slot, served_at)  # as the client's timeout does
+        elif request is None or self._makes_progress(slot, request, now):
+            self._pending.restart_timeout(slot, now)
+            self._slow_writes.end_deferral(slot)
+        else:
+            return False
+        return True
+
+    def _makes_progress(self, slot: ReplySlot, request: PendingRequest, now: int) -> bool:
+        """Whether a request waits for long commands, or for large data that is on its way."""
+        is_busy, moved_at = self._pending.is_busy, self._replica.moved_at
+        if is_busy and slot.kind is not Write:
+            return True
+        if not self.extends_deadlines:
+            return False
+        if self._replica.raft.handles_large_entry:
+            return True
+        if moved_at is not None and now < moved_at + self._timeout_us:
+            return True
+        if is_busy:
+            return False
+        # It may also be on its way to the disks. A transaction takes far less there than in memory.
+        size = sum(map(len, request.commands)) if isinstance(request, PendingWrite) else slot.size
+        writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
+        return now < slot.arrived_at + self._timeout_us + writing_us
+
+    def _time_out(self, slot: ReplySlot, now: int) -> None:
+        """Abandons a request, and the requests that have waited a whole timeout for it."""
+        pending, arrived_by = self._pending, now - self._timeout_us
+        pending.abandon(slot)
+        pending.refuse_backlog(slot.connection, arrived_by=arrived_by)
+        if slot in self._slow_writes.running:
+            for waiting in [*self._slow_writes.waiting]:
+                pending.refuse_backlog(waiting.connection, arrived_by=arrived_by)

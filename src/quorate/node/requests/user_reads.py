@@ -1,0 +1,44 @@
+"""Reads after which a node knows all changes of the users from before a request arrived."""
+
+from functools import partial
+
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
+from quorate.node.requests.pending import PendingRequests
+from quorate.raft.server_state import ServerState
+
+
+class UserReads:
+    """The reads for which connections of one node wait.
+
+    Attributes:
+        waiting: the connections, by the ticket of their read; read-only.
+    """
+
+    def __init__(self, pending: PendingRequests, waits: WaitList, raft: ServerState) -> None:
+        self.waiting: dict[int, Connection] = {}
+        self._pending = pending
+        self._waits = waits
+        self._raft = raft
+
+    def wait(self, connection: Connection, deadline: int) -> Wait:
+        """Requests a read; returns the wait for it, which the caller has to begin."""
+        ticket = self._pending.request_read_index()
+        self.waiting[ticket] = connection
+        return Wait(WaitReason.USERS, deadline, partial(self._cancel, ticket))
+
+    def read_ready(self, ticket: int) -> None:
+        """Wakes the connection of a read in `waiting`.
+
+        Only the second entry of a cluster tells whether it has users at all
+        (`ClusterLevel.for_clients`). Until then, the connection has to ask again.
+        """
+        connection = self.waiting.pop(ticket)
+        if self._raft.last_index > 1:
+            connection.auth.present_for = connection.auth.asked_for
+        self._waits.wake(connection, WaitReason.USERS)
+
+    def _cancel(self, ticket: int, _now: int) -> None:
+        if self.waiting.pop(ticket, None) is not None:
+            self._pending.cancel_read(ticket)

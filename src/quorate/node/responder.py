@@ -1,0 +1,112 @@
+"""Does for each active connection what can be done at once, and hands its output to the driver.
+
+For one connection that is, in order: answer its confirmed reads, begin its backlog, handle its
+unread requests, and send what is ready. A connection that can go on stays active for the next turn.
+"""
+
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.wait_list import WaitList
+from quorate.node.dispatcher import Dispatcher
+from quorate.node.ready import GatewayReady
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.read_queue import ReadQueue
+
+
+class Responder:
+    """Serves the connections of one node.
+
+    Args:
+        active: the connections for which something can be done now, by id.
+        dispatcher: handles unread requests.
+        pending: has the requests that need other servers.
+        reads: answers confirmed reads.
+        waits: has the connections that wait.
+    """
+
+    def __init__(
+        self,
+        active: dict[int, Connection],
+        dispatcher: Dispatcher,
+        pending: PendingRequests,
+        reads: ReadQueue,
+        waits: WaitList,
+    ) -> None:
+        self._active = active
+        self._dispatcher = dispatcher
+        self._pending = pending
+        self._reads = reads
+        self._waits = waits
+
+    def send_settled(self, ready: GatewayReady, now: int) -> None:
+        """Gives the connections the replies that their requests have got since the last call."""
+        for slot in self._pending.take_settled():
+            self._send_reply(slot, ready, now)
+
+    def serve_active(self, ready: GatewayReady, now: int) -> None:
+        """Serves each active connection once; those that have waited for room come first."""
+        if not self._active and not self._reads.wanting_room:
+            return
+        active = self._active.copy()
+        self._active.clear()
+        if self._reads.wanting_room:
+            for connection in self._reads.take_while_room():
+                active.pop(connection.id, None)
+                self._serve(connection, ready, now)
+        for connection in active.values():
+            self._serve(connection, ready, now)
+
+    def _send_reply(self, slot: ReplySlot, ready: GatewayReady, now: int) -> None:
+        connection = slot.connection
+        if connection.is_gone:
+            return
+        if connection.wait is not None:
+            self._waits.end_if_answered(connection, now)  # first, since it may replace the reply
+        reply = connection.take_only_reply(slot)
+        if reply is not None:
+            ready.replies.append((connection.id, reply))
+        else:
+            connection.settle(slot)
+            connection.activate()
+            self._pending.write_settled(connection)
+
+    def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
+        if connection.has_lost_push:
+            self._dispatcher.killed.append(connection.id)
+            return
+        slot = connection.only_ready_read
+        if slot is not None:  # by far the most frequent
+            if self._reads.answer(slot, now):
+                self._send_reply(slot, ready, now)
+            return
+        is_state_busy = not self._answer_reads(connection, now)
+        if connection.backlog:
+            self._pending.begin_backlog(connection, now)
+        if connection.wait is not None:
+            self._waits.end_if_answered(connection, now)
+        if connection.unread or connection.final_reply is not None:
+            self._dispatcher.read_requests(connection, now)
+        output = connection.take_output()
+        if output:
+            ready.replies.append((connection.id, output))
+        if connection.closing and connection.is_idle:
+            ended = ready.broken if connection.final_reply else ready.closing
+            ended.append(connection.id)
+        elif not is_state_busy:  # otherwise the queue of reads activates it
+            self._schedule_rest(connection)
+
+    def _answer_reads(self, connection: Connection, now: int) -> bool:
+        """Answers ready reads while there is room; returns False if one waits for the state."""
+        while (slot := connection.next_ready_read()) is not None and connection.room > 0:
+            if not self._reads.answer(slot, now):
+                return False
+            connection.settle(slot)
+        return True
+
+    def _schedule_rest(self, connection: Connection) -> None:
+        if connection.is_idle:
+            if connection.can_push:
+                connection.activate()
+        elif self._reads.lacks_room_for(connection):
+            self._reads.wait_for_room(connection)
+        elif connection.can_progress or self._pending.can_begin_backlog(connection):
+            connection.activate()
