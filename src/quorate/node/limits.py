@@ -8,47 +8,64 @@ from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
 
 class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """docs/reference/limits.md tells what clients see at each limit.
+    """What a node accepts from its clients and keeps for them.
 
     Attributes:
-        request: size of one request on the wire at level 1.
-        large_request: the same from level 2 on.
-        max_arguments: of one request from level 7 on, in place of that of `large_request`.
-        max_key_bytes: of one key.
-        max_value_bytes: of one value in one command at level 1.
-        max_large_value_bytes: the same from level 2 on.
-        max_reply_bytes: of the values in one reply, since a small MGET may request a large value
-            many times.
-        transaction_commands: of one transaction before level 7.
-        transaction_bytes: memory of one transaction from level 7 on, while it is executed: the sum
-            of `request_sizes.pending_bytes`.
-        transaction_local_commands: how many commands of a transaction may concern the connection or
-            the node.
-        command_timeout_us: how long a command waits for its outcome once it has begun.
-        max_connections: of clients.
-        connection_pending: unanswered commands of one connection. At the limit no more is read from
-            it.
-        connection_pending_bytes: the same in memory that the commands take up; see
-            `request_sizes.pending_bytes`.
-        connection_output_bytes: replies that one connection has not read. At the limit none of its
-            commands begins, and none of its reads is answered.
-        node_pending_bytes: as `connection_pending_bytes`, for all connections together.
-        unchecked_request_bytes: of a request of which more has arrived, the rest is read only while
-            `node_pending_bytes` is not reached. At level 1 no request exceeds the default.
-        node_output_bytes: as `connection_output_bytes`, for all connections together.
-        node_incomplete_bytes: of requests that have not arrived completely, for all connections
-            together. At the limit only one of them is read further.
-        stalled_client_us: when one of the last three limits is reached, clients that take up a part
-            of that memory and have made no progress for this time are evicted.
-        node_spool_bytes: of the file for the input of clients that send without reading their
-            replies. Up to a quarter of `node_output_bytes` more is kept in memory.
-        own_window: unanswered writes of plain connections. Writes that arrive together may exceed
-            it.
-        retry_delay_us: pause before a refused operation is submitted again.
-        session_keepalive_us: the longest time in which the node does not use its own session.
-        debug_sleep_us: how long `DEBUG SLEEP` may block the node; 0 refuses `DEBUG`.
-        sheds_with_loading: see `Shedding`.
-        fitted: the limits that suit the node's memory; see `at_level`.
+        max_key_bytes: length of a key (`--max-key-bytes`). Beyond it: `ERR key exceeds maximum
+            allowed size`.
+        max_large_value_bytes: length of a value in a command (`--max-value-bytes`, at most 64 MiB).
+            Beyond it: `ERR string exceeds maximum allowed size`. `APPEND` can always grow a value
+            to 64 MiB.
+        max_reply_bytes: size of the values in the reply to a read, since a short `MGET` may request
+            a large value many times. Beyond it: `ERR reply exceeds maximum allowed size`. `quorate
+            serve` derives it from the memory, up to 512 MiB.
+        max_arguments: arguments of one request. Beyond it: `ERR request exceeds maximum of ...
+            arguments`.
+        large_request: size of one request.
+        transaction_bytes: memory of one transaction; the default allows about 800,000 short
+            commands. A further command is refused, and so is `EXEC`. The arguments must also fit
+            into one request, where a watched key takes 300 bytes.
+        transaction_local_commands: commands about the connection or node in one transaction, such
+            as `CLIENT` or `INFO`; `SELECT`, `PING` and `ECHO` do not count. A further one is
+            refused, and so is `EXEC`. Once their replies reach `connection_output_bytes`, each
+            further one fails alone.
+        command_timeout_us: how long a command waits for its outcome (`--command-timeout-s`) before
+            it is answered `UNKNOWN`, `NOTEXECUTED` or `UNAVAILABLE`. It does not run out while
+            large values move between this node and others.
+        max_connections: connected clients (`--max-connections`). A further one gets `ERR max number
+            of clients reached`. If `ulimit -n` is too low, the node accepts fewer and logs that.
+        connection_pending: unanswered commands of one connection. At the limit, the node stops
+            reading from it.
+        connection_pending_bytes: memory of the unanswered commands of one connection. At the limit,
+            the node stops reading from it.
+        connection_output_bytes: replies that one client has not read. At the limit, its further
+            commands wait.
+        node_pending_bytes: like `connection_pending_bytes`, for all connections together.
+        node_output_bytes: like `connection_output_bytes`, for all connections together.
+        node_incomplete_bytes: partly received requests of all connections. At the limit, the node
+            reads only the most complete one until it is whole.
+        unchecked_request_bytes: how much of one request the node reads even while
+            `node_pending_bytes` is reached.
+        stalled_client_us: while one of the three limits on a node's memory is reached, a client
+            that holds some of it and makes no progress for this time is disconnected. The kernel
+            buffers a few megabytes, so a client that reads less than about 2 MB/s may seem stalled.
+        node_spool_bytes: size of the file for pipelines whose clients send without reading
+            (`--max-spool-bytes`). Up to a quarter of `node_output_bytes` more is kept in memory.
+        own_window: writes of plain connections in flight; further ones wait. Writes that arrive
+            together may exceed it.
+        retry_delay_us: pause before a refused write is submitted again.
+        session_keepalive_us: how often an idle node uses its own session, so that it does not
+            expire.
+        debug_sleep_us: longest `DEBUG SLEEP`; 0 refuses `DEBUG`. `--enable-debug-command` sets 60
+            s.
+        sheds_with_loading: whether a node that cannot serve answers `LOADING`
+            (`--shed-with-loading`).
+        fitted: limits that `quorate serve` derives from the node's memory. They replace these from
+            feature level 7 on.
+        transaction_commands: commands of one transaction, below feature level 7.
+        max_value_bytes: length of a command of a `ReplicatedMachine`, and of a value at feature
+            level 1 (`--max-value-bytes`).
+        request: size of one request at feature level 1.
     """
 
     request: RequestLimits = RequestLimits()

@@ -30,31 +30,35 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """How one server runs Raft. All servers of a cluster should have the same settings.
 
     Attributes:
-        election_timeout_us: the shortest time without a leader before an election. Each server
-            waits for 1 to 2 times this, drawn at random. A leader without a majority steps down
-            after it.
+        election_timeout_us: a server without a leader starts an election after 1 to 2 times this,
+            drawn at random. A leader without a majority steps down after it.
         heartbeat_interval_us: the longest silence of a leader towards a follower.
         append_timeout_us: when an unanswered AppendEntries counts as lost, and at first a piece of
-            a snapshot too.
-        forward_timeout_us: when an unanswered forwarded proposal counts as lost.
+            a snapshot too. One of more than 8 MiB gets 1 s more for each 4 MB.
+        forward_timeout_us: when an unanswered forwarded proposal counts as lost. One of more than 8
+            MiB gets 1 s more for each 4 MB. While the leader is slow, the timeout doubles, up to 16
+            times this value.
         spare_delay_us: followers that a majority does not need get new entries up to this much
-            later, several together; see `spares`.
-        max_appends_in_flight: unanswered AppendEntries with entries, per follower.
-        max_append_bytes: of entries in one AppendEntries, with their headers. One entry always
-            fits.
-        max_write_bytes: of entries in one write to the log, with their headers. One entry always
-            fits. A disk that has stalled gets the rest in portions.
-        max_committed_bytes: of committed entries handed out at once, with their headers, so that
-            messages do not wait while a long log is applied. One entry always fits.
-        max_unapplied_bytes: of committed entries that a follower has yet to apply. Beyond it, the
-            follower takes no new entries.
-        max_held_messages: messages that wait for a write. Beyond it, the oldest is dropped like a
-            lost message.
-        max_chunk_bytes: of a snapshot in one InstallSnapshot. One is under way to each follower.
-        trailing_bytes: of entries that stay in the log although a snapshot covers them, with their
-            headers, so that a follower that is a little behind needs no snapshot.
-        max_held_bytes: of such entries that stay because of `Raft.hold_log`. If the holder needs
-            more, none stay for it.
+            later, several together. `quorate serve` uses 10 ms.
+        max_appends_in_flight: unanswered AppendEntries with entries, per follower. None follows one
+            of more than 8 MiB until that is answered.
+        max_append_bytes: size of the entries in one AppendEntries, with their headers. One entry
+            always fits.
+        max_write_bytes: size of the entries in one write to the log, with their headers. One entry
+            always fits. A disk that has stalled gets the rest in portions.
+        max_committed_bytes: size of the committed entries handed out at once, with their headers,
+            so that messages do not wait while a long log is applied. One entry always fits.
+        max_unapplied_bytes: size of the committed entries that a follower has yet to apply. Beyond
+            it, the follower takes no new entries.
+        max_held_messages: messages that wait for a write to the disk. Beyond it, the oldest is
+            dropped like a lost message.
+        max_chunk_bytes: size of the piece of a snapshot in one InstallSnapshot. One is under way to
+            each follower.
+        trailing_bytes: size of the entries, with their headers, that stay in the log although a
+            snapshot covers them, so that a follower that is a little behind needs no snapshot. A
+            node uses a quarter of `max_raft_state`.
+        max_held_bytes: size of the covered entries that stay because of `Raft.hold_log`. If the
+            holder needs more, none stay for it. A node uses `--archive-hold`.
         pre_vote: ask before raising the term (dissertation §9.6).
         check_quorum: a leader without a majority steps down, and votes are refused while a leader
             is heard (dissertation §6.2, §4.2.3).

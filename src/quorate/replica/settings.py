@@ -19,17 +19,16 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
     them from snapshots.
 
     Attributes:
-        window: a client's session may use numbers up to `acked + window`. A greater one is refused
-            with `BEYOND_WINDOW`.
-        ordered_window: the same for a node's session, which serves thousands of connections.
-        reply_bytes: when a client's session stores this many bytes of replies, new writes are
-            refused with `BEYOND_WINDOW`. The last reply may exceed it.
-        ordered_reply_bytes: the same for a node's session.
-        client_sessions: the most sessions of clients. At the limit, a new one ends the one that was
+        window: how far a client's numbers may run ahead of `acked`. Beyond it: `WINDOW`.
+        reply_bytes: stored replies of a client's session; the last reply may exceed it. At the
+            limit, new writes get `WINDOW`.
+        ordered_window: like `window`, for a node session, which serves thousands of connections.
+        ordered_reply_bytes: like `reply_bytes`, for a node session.
+        client_sessions: sessions of clients. At the limit, a new one ends the session that has been
             idle longest.
-        protected_ms: a session that was idle for no longer than this is not ended for a new one. If
-            all are protected, the new one is refused with `TOO_MANY_SESSIONS`.
-        ttl_ms: a session that was idle for longer than this expires.
+        protected_ms: a session that was active within this time is not ended for a new one. If all
+            were, the new one gets `TOOMANYSESSIONS`.
+        ttl_ms: a session that is idle for longer expires, and its writes get `SESSIONEXPIRED`.
     """
 
     window: int = 1024
@@ -48,12 +47,12 @@ class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Limits of one server. They refuse or delay operations only before these are proposed.
 
     Attributes:
-        max_batch_bytes: of the commands in one entry. An operation that is larger gets an entry of
-            its own.
-        max_uncommitted_bytes: of entries that a leader has proposed and not yet committed. Above
-            it, operations are reported as `NotProposed`.
-        max_forwarded_bytes: of operations forwarded to the leader and not yet answered. Above it,
-            operations stay queued; see `Submissions.has_room`.
+        max_batch_bytes: size of the commands in one entry. A larger command gets an entry of its
+            own.
+        max_uncommitted_bytes: size of the entries that a leader has proposed and not yet committed.
+            Further writes wait until they time out. `NodeSettings` uses 256 MiB.
+        max_forwarded_bytes: size of the writes that a follower has forwarded to the leader without
+            an answer yet. Further writes wait.
     """
 
     max_batch_bytes: int = 1024 * 1024
@@ -69,18 +68,19 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     """When and how fast a server takes snapshots. Servers may differ.
 
     Attributes:
-        max_raft_state: bytes of persisted Raft state above which a snapshot is taken; `NEVER` for
-            no bound.
-        max_work_steps: a snapshot is also taken after entries with this much counted work, about
-            30 s, which a restart would have to repeat.
-        part_bytes: least size of a part, except the last. A part may exceed it by one section.
-        pause_us: between a written part and the next, so that clients come first.
-        retry_us: pause after a snapshot for which there was no space, or that was damaged like the
-            one that it replaced.
-        sending_factor: raises the bound while a follower is brought up, because each new snapshot
-            may leave it behind again. 1 does not wait for followers.
-        max_growth_bytes: what may be applied while a snapshot is taken, besides half of what the
-            snapshot has so far. Beyond it the snapshot comes first, and this server's writes wait.
+        max_raft_state: size of the log that triggers a snapshot; -1 (`NEVER`) for no bound. Each
+            node uses 80 to 100 % of it, so that nodes take turns.
+        max_work_steps: counted work that also triggers a snapshot, since a restart would have to
+            repeat it. The default is about 30 s.
+        part_bytes: how much of a snapshot is written at a time. A part may exceed it by one
+            section.
+        pause_us: pause between two parts, so that clients come first.
+        retry_us: pause after a snapshot that found no space, or that was damaged like the one it
+            replaced.
+        sending_factor: how many times `max_raft_state` the log may grow while a follower catches
+            up, because a new snapshot could leave it behind again. 1 does not wait for followers.
+        max_growth_bytes: how much may be applied during a snapshot, plus half of what the snapshot
+            has so far. Beyond it, writes wait for the snapshot. A node derives it from its memory.
     """
 
     max_raft_state: int = 64 * 1024 * 1024

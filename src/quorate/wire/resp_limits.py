@@ -19,11 +19,11 @@ class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     that one connection can take before any command is executed.
 
     Attributes:
-        max_arguments: of one request, the command's name included.
-        max_bulk_bytes: of one argument.
-        max_request_bytes: of one request with its framing, and so of the incomplete request that a
-            connection buffers.
-        max_inline_bytes: of one inline command.
+        max_arguments: arguments of one request, including the command's name.
+        max_bulk_bytes: length of one argument.
+        max_request_bytes: length of one request with its framing, and so of the incomplete request
+            that a connection buffers.
+        max_inline_bytes: length of one inline command, at every feature level.
     """
 
     max_arguments: int = 65_536
@@ -57,11 +57,13 @@ class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a client may send from level 2 on. A larger request is refused and skipped.
 
     Attributes:
-        max_arguments: of one request, the command's name included.
-        max_argument_bytes: of one argument.
-        max_request_bytes: of all arguments of one request.
-        max_skipped_bytes: of the arguments of a refused request. A larger one is a protocol error,
-            which ends the connection.
+        max_argument_bytes: length of one argument. A node uses the greater of its
+            `max_large_value_bytes` and `max_key_bytes`.
+        max_request_bytes: length of all arguments together.
+        max_skipped_bytes: length of a refused request that is skipped. A longer one is a protocol
+            error, which closes the connection.
+        max_arguments: arguments, including the command's name. From feature level 7 on,
+            `NodeLimits.max_arguments` replaces it.
     """
 
     max_arguments: int = 100_000
