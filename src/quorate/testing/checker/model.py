@@ -17,7 +17,7 @@ class Effect(enum.Enum):
     """What an operation can do in any state.
 
     The search is correct if every operation is an UPDATE. The other effects let it leave out orders
-    (docs/checker.md, "What the search leaves out").
+    (`search` lists the rules).
     """
 
     READ = enum.auto()

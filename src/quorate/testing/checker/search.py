@@ -13,7 +13,30 @@ A configuration is a place in the timeline, a state, and the status of each open
   optional when an overwrite takes effect, because it may have taken effect just before, unseen. If
   an optional operation returns without having taken effect, that is what has happened.
 
-docs/checker.md explains why the orders that the search leaves out are not needed.
+Keys can be checked one by one (Herlihy and Wing, "Linearizability: a correctness condition for
+concurrent objects", 1990, theorem 1). The search goes through a key's returns in their order.
+Before each, the *due* operation must have taken effect. If it cannot take effect at once, other
+open operations go first; if nothing works, the search backtracks. The problem is NP-complete
+(Gibbons and Korach, "Testing shared memories", 1997), so the search leaves out orders for which
+another one does as well. In the tests, a twin that tries every order agrees with it.
+
+1. A read that is right now takes effect now. It changes nothing, so an order that has it later
+   stays valid with it here.
+2. Dominated configurations are dropped. A configuration *dominates* another at the same place and
+   in the same state if it requires no more operations and has done no more. It can continue in
+   every way that the other can, in at most as many steps, so no solution is lost.
+3. Only the due operation may make the state *hopeless*: one in which no recorded read can be right
+   until the next overwrite. Any other such operation can wait until it is due or optional, because
+   a hopeless state refuses all reads anyway.
+4. Of operations with the same kind, argument and result, the one that returns first goes first,
+   since they can swap places. The first must not be optional if the other is required.
+5. No step may make a required read impossible. Suppose that a recorded value can only have grown
+   from one put (or from the missing key at the start), and that this has happened. Until all reads
+   of the value have taken effect, appends must still be able to lead to it.
+6. A read of a value that nothing can have produced is illegal without a search.
+
+Because of rule 5, the search may fail long before the return that is to blame. So prefixes of an
+illegal history are searched too, to find the longest linearizable one.
 """
 
 import enum
