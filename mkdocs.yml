@@ -1,5 +1,5 @@
 site_name: Quorate
-site_description: A fault-tolerant key/value store on Raft that any Redis client can use.
+site_description: A key/value store with Redis's commands and etcd's guarantees.
 docs_dir: docs
 site_dir: site
 use_directory_urls: false
@@ -26,44 +26,84 @@ markdown_extensions:
 plugins: [search]
 
 nav:
-  - Start: index.md
+  - Overview: index.md
+  - Getting started: start.md
+  - Concepts:
+      - Guarantees: concepts/guarantees.md
+      - Exactly once: concepts/exactly-once.md
+      - Time and expiry: concepts/time.md
+  - Develop:
+      - Any Redis client: develop/redis-clients.md
+      - quorate.Redis: develop/redis-py.md
+      - Clerk: develop/clerk.md
+      - Transactions: develop/transactions.md
+      - Scripts: develop/scripts.md
+      - Locks: develop/locks.md
+      - Embedding: develop/embedding.md
   - Operate:
-      - Deployment: operate/deploy/systemd.md
-      - Containers: operate/deploy/containers.md
-      - Sizing and tuning: operate/deploy/sizing.md
-      - The page and health checks: operate/web-console.md
-      - Failover of Redis clients: develop/failover.md
+      - Overview: operate/index.md
+      - Deploy:
+          - systemd: operate/deploy/systemd.md
+          - Containers: operate/deploy/containers.md
+          - Running a node: operate/deploy/nodes.md
+          - Sizing and tuning: operate/deploy/sizing.md
+          - Measuring your cluster: operate/deploy/bench.md
+      - Security:
+          - Overview: operate/security/index.md
+          - TLS: operate/security/tls.md
+          - Users and permissions: operate/security/users.md
+      - Web console: operate/web-console.md
       - Monitoring: operate/monitoring.md
-      - Findings: reference/findings.md
-      - Security: operate/security/index.md
-      - TLS: operate/security/tls.md
-      - Users and permissions: operate/security/users.md
-      - Members and failures: operate/members.md
-      - Replicas that differ: operate/replicas.md
-      - The date and the clocks: operate/date.md
+      - Members: operate/members.md
       - Upgrades: operate/upgrade.md
       - Backup and restore: operate/backup.md
-      - Disaster recovery: operate/disaster.md
-      - A command that stops the nodes: operate/failing-command.md
-      - Moving in: operate/import.md
-      - Export and file formats: operate/export.md
+      - Continuous archiving: operate/archive.md
+      - Import: operate/import.md
+      - Export: operate/export.md
+      - Repair:
+          - Disaster recovery: operate/disaster.md
+          - A command that stops the nodes: operate/failing-command.md
+          - Replicas that differ: operate/replicas.md
+          - A wrong time: operate/date.md
   - Reference:
-      - Commands: reference/cli.md
-      - Python client: develop/clerk.md
-      - redis-py: develop/redis-py.md
-      - Your own state machine: develop/embedding.md
-      - Client protocol: reference/protocol.md
-      - Commands on data: reference/commands.md
-      - Scripts: develop/scripts.md
-      - Missing Redis commands: reference/differences.md
+      - Commands:
+          - Overview: reference/commands/index.md
+          - Keys: reference/commands/keys.md
+          - Strings: reference/commands/strings.md
+          - Bitmaps: reference/commands/bitmaps.md
+          - Lists: reference/commands/lists.md
+          - Hashes: reference/commands/hashes.md
+          - Sets: reference/commands/sets.md
+          - Sorted sets: reference/commands/sorted-sets.md
+          - Geo: reference/commands/geo.md
+          - HyperLogLog: reference/commands/hyperloglog.md
+          - Scripts and functions: reference/commands/scripting.md
+          - Transactions: reference/commands/transactions.md
+          - Connection: reference/commands/connection.md
+          - Server: reference/commands/server.md
+          - Quorate's own: reference/commands/quorate.md
+          - By feature level: reference/commands/levels.md
+      - Differences from Redis: reference/differences.md
+      - Errors: reference/errors.md
       - Limits: reference/limits.md
+      - Python API: reference/python.md
+      - Protocol: reference/protocol.md
+      - Command line: reference/cli.md
+      - Status: reference/status.md
+      - Metrics: reference/metrics.md
+      - Findings: reference/findings.md
+      - Import sources: reference/import-sources.md
+      - Export formats: reference/export-formats.md
+      - Sizing formulas: reference/sizing-formulas.md
       - Performance: reference/performance.md
   - Internals:
-      - Guarantees and tests: internals/testing.md
-      - History checker: checker.md
       - Architecture: internals/architecture.md
+      - Adding a command: internals/adding-a-command.md
+      - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md
       - Files on disk: internals/files.md
+      - Testing: internals/testing.md
+      - History checker: checker.md
 
 validation:
   omitted_files: warn

@@ -1,6 +1,5 @@
 """The handles of collections, as far as they need no server."""
 
-import inspect
 import math
 import subprocess
 import sys
@@ -27,16 +26,6 @@ def test_mypy_sees_exact_types():
     command = [sys.executable, "-m", "mypy", "tests/client/typed_example.py"]
     checked = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout
-
-
-@pytest.mark.parametrize("kind", ["list", "hash", "set", "sorted_set", "places", "distinct"])
-def test_methods_are_documented(clerk, kind):
-    manual = (ROOT / "docs/develop/clerk.md").read_text()
-    table = manual.split(f"| `{kind}(key)`, a ")[1].split("\n\n")[0]
-    for name, method in inspect.getmembers(getattr(clerk, kind)("k"), inspect.ismethod):
-        if not name.startswith("_"):
-            assert method.__doc__
-            assert f"`{name}(" in table
 
 
 @pytest.mark.parametrize(

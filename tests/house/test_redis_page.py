@@ -17,7 +17,7 @@ NEW_IN_7_2 = {"WAITAOF"}
 
 def missing_commands():
     """Returns the names in the first column of the table."""
-    table, _, _ = PAGE.read_text().partition("## Differences")
+    table = PAGE.read_text().split("\n## Missing commands\n")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (`[^|]+) \|", table, re.MULTILINE)
     return re.findall(r"`([^`]+)`", " ".join(rows))
 

@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,9 @@ PLAIN_RUBY = "require 'redis'; puts Redis.new(host: '127.0.0.1', port: ARGV[0].t
 
 
 def run(program, *arguments):
-    if not shutil.which(program) or subprocess.call(
+    if program == "python":
+        program = sys.executable
+    elif not shutil.which(program) or subprocess.call(
         [program, "-e", LIBRARIES[program]], env=ENVIRONMENT
     ):
         pytest.skip(f"needs {program} and its Redis client; see .ci/run")
@@ -30,7 +33,9 @@ def run(program, *arguments):
 
 
 @pytest.mark.parametrize("kills", [False, True])
-@pytest.mark.parametrize(("program", "example"), [("node", "once.js"), ("ruby", "once.rb")])
+@pytest.mark.parametrize(
+    ("program", "example"), [("node", "once.js"), ("ruby", "once.rb"), ("python", "once.py")]
+)
 def test_example_executes_once(healed_cluster, key, program, example, kills):
     cluster, leader = healed_cluster, healed_cluster.leader()
     with losing_reply(

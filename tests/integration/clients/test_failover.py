@@ -1,4 +1,4 @@
-"""Redis clients that are set up as docs/develop/failover.md shows leave a node that is cut off."""
+"""Clients that are set up as docs/develop/redis-clients.md shows leave a node that is cut off."""
 
 import re
 import shutil
@@ -48,7 +48,7 @@ THROUGH_HAPROXY = f"import redis; store = redis.Redis('127.0.0.1', password='{PA
 
 
 def example(language):
-    page = (ROOT / "docs/develop/failover.md").read_text()
+    page = (ROOT / "docs/develop/redis-clients.md").read_text()
     return re.search(rf"```{language}\n(.*?)```", page, re.DOTALL)[1]
 
 

@@ -1,6 +1,6 @@
 """Results of writes and of calls on sessions, as replies to clients.
 
-The Clerk has an exception for each error code; docs/reference/protocol.md lists them.
+The Clerk has an exception for each error code; docs/reference/errors.md lists them.
 """
 
 from typing import Final

@@ -1,0 +1,41 @@
+"""The tables of the Clerk's and the handles' methods on the page of the Python API."""
+
+import inspect
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from scripts.reference import REFERENCE
+
+from quorate import Clerk
+
+PAGE = REFERENCE / "python.md"
+TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MULTILINE)
+"""A table with the name of a class in its heading."""
+HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct")
+
+
+def row(name: str, method: Callable[..., object]) -> str:
+    """Returns the signature without types and `timeout`, and the docstring up to its sections."""
+    parameters = [
+        parameter.replace(annotation=parameter.empty)
+        for parameter in inspect.signature(method).parameters.values()
+        if parameter.name != "timeout"
+    ]
+    text = re.split(r"\n\n\w+:\n", inspect.getdoc(method) or "")[0]
+    assert text, f"{name} has no docstring"
+    return f"| `{name}{inspect.Signature(parameters)}` | {' '.join(text.split())} |\n"
+
+
+def rows(instance: object) -> str:
+    methods = inspect.getmembers(instance, inspect.ismethod)
+    return "".join(row(name, method) for name, method in methods if not name.startswith("_"))
+
+
+def pages() -> dict[Path, str]:
+    with Clerk("127.0.0.1:7001") as clerk:  # it would connect only at its first call
+        instances = [clerk, *(getattr(clerk, kind)("key") for kind in HANDLES)]
+        tables = {type(instance).__name__: rows(instance) for instance in instances}
+    text = TABLE.sub(lambda found: found[1] + tables.pop(found[2]), PAGE.read_text("utf-8"))
+    assert not tables, f"{PAGE} has no table for {list(tables)}"
+    return {PAGE: text}

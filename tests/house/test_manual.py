@@ -1,0 +1,111 @@
+"""The written pages of the manual: their links, and the names that they must contain."""
+
+import importlib
+import re
+from pathlib import Path
+
+import msgspec
+import pytest
+from scripts.reference import limits
+
+from quorate.client.core.errors import exception_of
+from quorate.codec.batch import Refusal, Submission, encode_batch
+from quorate.codec.log import WriteRecord, encode_record
+from quorate.kv.formats.level1 import Put
+from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
+from quorate.raft.configuration import NodeId
+from quorate.raft.entry import Entry, EntryKind
+
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+PAGES = {
+    path: path.read_text() for path in [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
+}
+MANUAL = "\n".join(text for path, text in PAGES.items() if DOCS in path.parents)
+
+
+def anchors(text):
+    """Returns the anchors of a page's headings, as mkdocs makes them."""
+    text = re.sub(r"^```.*?^```", "", text, flags=re.MULTILINE | re.DOTALL)
+    for heading in re.findall(r"^#+ (.+)$", text, re.MULTILINE):
+        words = re.sub(r"[^\w\s-]", "", heading).strip().lower()
+        yield re.sub(r"[-\s]+", "-", words)
+
+
+def test_links_lead_somewhere():
+    for path, text in PAGES.items():
+        for target, anchor in re.findall(r"\]\(([^)#:\s]*)(?:#([\w-]+))?\)", text):
+            linked = path.parent / target if target else path
+            assert linked.exists(), f"{path.name} links to {target}"
+            if anchor:
+                assert anchor in anchors(linked.read_text()), f"{path.name}: {target}#{anchor}"
+
+
+def test_pages_are_in_navigation():
+    names = sorted(str(path.relative_to(DOCS)) for path in PAGES if DOCS in path.parents)
+    navigation = re.findall(r" (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+    assert sorted(navigation) == names
+
+
+def test_named_files_exist():
+    folders = "|".join(path.name for path in (ROOT / "src/quorate").iterdir() if path.is_dir())
+    pattern = re.compile(rf"`((?:tests|src|benchmarks|{folders})/[\w/]+\.py)`")
+    for path, text in PAGES.items():
+        for name in pattern.findall(text):
+            places = [ROOT / name, ROOT / "src/quorate" / name]
+            assert any(place.exists() for place in places), f"{path.name} names {name}"
+
+
+def test_protocol_page_has_all_commands_of_quorate():
+    def commands(page):
+        return set(re.findall(r"`(QUORATE\.[A-Z]+|ONCE)\b", PAGES[DOCS / "reference" / page]))
+
+    assert commands("protocol.md") == commands("commands/quorate.md")
+
+
+def test_error_codes_have_their_exceptions():
+    errors = [
+        UNKNOWN,
+        NOT_EXECUTED,
+        READ_UNAVAILABLE,
+        *[encode_outcome(each, 2) for each in Refusal],
+    ]
+    text = (DOCS / "reference/errors.md").read_text()
+    for error in errors:
+        code = error.decode().removeprefix("-").split()[0]
+        [row] = re.findall(rf"^\| `{code}`.*", text, re.MULTILINE)
+        # The Clerk waits after WINDOW, which never ends a call by itself.
+        assert f"`{exception_of(code).__name__}`" in row or code == "WINDOW", code
+
+
+def test_limits_page_has_all_settings_classes():
+    names = {path.rsplit(".", 1)[1] for _, path in limits.SECTION.findall(PAGES[limits.PAGE])}
+    assert names == {
+        "ClerkSettings",
+        "LargeRequestLimits",
+        "NodeLimits",
+        "ReplicaLimits",
+        "ReplyLimits",
+        "RequestLimits",
+        "SessionLimits",
+        "Settings",
+        "SnapshotSettings",
+    }
+
+
+@pytest.mark.parametrize("package", ["quorate", "quorate.checker", "quorate.checker.lines"])
+def test_public_names_are_documented(package):
+    module = importlib.import_module(package)
+    for name in module.__all__:
+        assert hasattr(module, name)
+        assert re.search(rf"`[^`\n]*\b{name}\b[^`\n]*`", MANUAL), name
+
+
+def test_example_record_is_exact():
+    batch = encode_batch(
+        (Submission(2, 0, 1, (msgspec.msgpack.encode(Put(b"k", b"a")),), owner=1),)
+    )
+    entry = Entry(index=3, term=1, time_ms=1200, kind=EntryKind.DATA, data=batch)
+    record = encode_record(WriteRecord(term=1, voted_for=NodeId(1), entries=(entry,)))
+    text = " ".join((DOCS / "internals/files.md").read_text().split())
+    assert f"```text {record.hex(' ')} ```" in text
