@@ -97,7 +97,7 @@ class _WatchedFile:
 
 
 class LoopServer:
-    """A node on the event loop of the test, put together as `quorate.server.serve` does it.
+    """A node on the event loop of the test, put together as `server.running_node` does it.
 
     Args:
         store: its data directory.

@@ -5,7 +5,8 @@ import pytest
 from tests.cli.fake_servers import fake_servers, member, status
 
 from quorate.raft.configuration import Member, NodeId
-from quorate.server.founding import ClusterExistsError, Inquiry, StartError
+from quorate.server.errors import ClusterExistsError, StartError
+from quorate.server.founding import Inquiry
 
 
 async def ask(**fields):

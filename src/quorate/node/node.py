@@ -128,18 +128,19 @@ class Node:
         self._compare_clocks(now)  # a single node meets no other
         election_timeout_us = self._raft_settings.election_timeout_us
         self.comparer = Comparer(self.replica, identity, now)
+        self.founding = Founding(identity, self.replica, self.level)
+        self.meter = Meter()
+        self.meter.set_date(info.started_ms, now)
         self.overview = Overview(
             self.replica,
             self.level,
             info,
             comparer=self.comparer,
+            refusals=self.meter.refusals,
+            disk=self.meter.disk,
+            read_origin=lambda: self.founding.final_origin,
             election_timeout_us=election_timeout_us,
         )
-        self.founding = Founding(identity, self.replica, self.level)
-        self.overview.read_origin = lambda: self.founding.final_origin
-        self.meter = Meter()
-        self.meter.set_date(info.started_ms, now)
-        self.overview.refusals, self.overview.disk = self.meter.refusals, self.meter.disk
         self._users = KnownUsers(users, settings.admin_password, resets_admin=settings.resets_admin)
         self._script_log = ScriptLog()
         self.gateway = Gateway(

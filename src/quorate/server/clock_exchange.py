@@ -9,7 +9,7 @@ from quorate.node.node import Node
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.ports.peer_links import PeerLinks
 from quorate.server.ports.peer_protocol import PeerProtocol
-from quorate.server.process.setup import report_failure
+from quorate.server.process.setup import running_tasks
 from quorate.wire.clock_message import ClockAnswer, ClockMessage, ClockQuestion
 
 READ_PERIOD_S = 0.5
@@ -19,12 +19,8 @@ READ_PERIOD_S = 0.5
 def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
     """Lets a node notice when a clock is set while it runs."""
     links.on_clock_message = partial(_receive, node)
-    asking = asyncio.create_task(_keep_asking(node, links))
-    asking.add_done_callback(report_failure)
-    try:
+    with running_tasks(_keep_asking(node, links)):
         yield
-    finally:
-        asking.cancel()
 
 
 async def _keep_asking(node: Node, links: PeerLinks) -> None:

@@ -29,14 +29,16 @@ from quorate.node.cluster.founding import Founding
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
-from quorate.server.ports.peer_links import PeerLinks
+from quorate.server.config import ServerConfig
+from quorate.server.errors import ClusterExistsError, StartError
 from quorate.server.process.environment import ServerEnvironment
+from quorate.server.running_node import RunningNode
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity
 
 PATIENCE_S = 10.0
 """How long the first election of a cluster waits for members that do not answer."""
-ACCESS_ADVICE = (
+_ACCESS_ADVICE = (
     "A new node needs the present password of the user `default` (--admin-password-file), and with "
     "TLS a certificate of the cluster's authority (--tls-dir)"
 )
@@ -50,18 +52,10 @@ _REPEAT_WARNING_S = 30.0
 log = logging.getLogger("quorate")
 
 
-class StartError(Exception):
-    """The server cannot start; the text says what is wrong and what to do."""
-
-
-class ClusterExistsError(StartError):
-    """The node has no data and was to begin a cluster, but a member says that it exists."""
-
-
-def has_data(data_dir: str, surroundings: ServerEnvironment) -> bool:
+def has_data(data_dir: str, environment: ServerEnvironment) -> bool:
     """Tells whether a directory is that of a node. Writes nothing."""
     try:
-        with surroundings.open_disk(data_dir, create=False) as disk:
+        with environment.open_disk(data_dir, create=False) as disk:
             return has_identity(disk)
     except NoDataError:
         return False
@@ -123,10 +117,25 @@ class Inquiry:
             raise StartError(_reason_of_other_cluster(with_data[0], self._cluster_id, self._own))
 
 
+async def check_is_new(
+    config: ServerConfig, environment: ServerEnvironment, access: Callable[[], Access]
+) -> None:
+    """Raises `StartError` if the cluster that is to be made exists already, or may exist.
+
+    This node does not listen yet, so new nodes that start together do not wait for each other.
+    """
+    if config.initialize is None or has_data(config.data_dir, environment):
+        return
+    if not any(member.id == config.node for member in config.members):
+        raise StartError(f"node {config.node} is not among the members of the new cluster")
+    inquiry = Inquiry(config.initialize, config.node, config.members, access=access)
+    await inquiry.ask()
+    if inquiry.doubt:
+        raise StartError(inquiry.doubt)
+
+
 async def attend_founding(
-    founding: Founding,
-    links: PeerLinks,
-    identity: Identity,
+    running: RunningNode,
     *,
     patience_s: float,
     inquiry: Inquiry | None = None,
@@ -134,15 +143,14 @@ async def attend_founding(
     """Lets an empty node review its founding, and logs what it waits for, until it has data.
 
     Args:
-        founding: of the node.
-        links: of the node.
-        identity: of its directory.
+        running: the node.
         patience_s: after which a majority is enough; may be infinite.
         inquiry: None if the members have no port for clients.
 
     Raises:
         StartError: see `Inquiry.ask`.
     """
+    founding, identity = running.node.founding, running.store.identity
     now = asyncio.get_running_loop().time
     began_at = now()
     log_at = began_at + _LOG_WAIT_AFTER_S
@@ -155,7 +163,7 @@ async def attend_founding(
             if inquiry.doubt not in ("", doubt):
                 log.warning("the first election waits: %s", inquiry.doubt)
             doubt = inquiry.doubt
-        links.review_founding(has_waited=has_waited and not doubt)
+        running.links.review_founding(has_waited=has_waited and not doubt)
         if founding.origin != origin:
             origin = founding.origin
             _log_omitted(founding, identity)
@@ -220,7 +228,7 @@ async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> 
 
 def _doubt(cluster_id: str, refusals: dict[str, str]) -> str:
     refusal = min(refusals.values()).rstrip(".")
-    return f"cannot tell whether cluster {cluster_id} exists already: {refusal}. {ACCESS_ADVICE}"
+    return f"cannot tell whether cluster {cluster_id} exists already: {refusal}. {_ACCESS_ADVICE}"
 
 
 def _command_to_admit(
@@ -273,7 +281,7 @@ async def cluster_to_join(
         access: returns how to log in at those nodes.
 
     Raises:
-        AccessRefusedError: a node refuses the password or TLS, and no other one answers.
+        StartError: a node refuses the password or TLS, and no other one answers.
     """
     log.info("asking %s which cluster this is", ", ".join(servers))
     now = asyncio.get_running_loop().time
@@ -288,7 +296,8 @@ async def cluster_to_join(
                 return answer.cluster_id
         for answer in answers:
             if isinstance(answer, AccessRefusedError):
-                raise answer
+                refusal = str(answer).rstrip(".")
+                raise StartError(f"cannot join: {refusal}. {_ACCESS_ADVICE}") from answer
         reasons = "; ".join(map(str, answers))
         if reasons != logged or now() - logged_at >= _REPEAT_WARNING_S:
             log.warning(

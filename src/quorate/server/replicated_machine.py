@@ -8,10 +8,9 @@ import asyncio
 import contextlib
 import logging
 import os
-import random
-import secrets
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
@@ -29,22 +28,17 @@ from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import ApplyError
 from quorate.replica.state_machine import StateMachine
-from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.tls_settings import TlsSettings
-from quorate.server.disk.log_writer import LogWriter
-from quorate.server.disk.snapshot_worker import SnapshotWorker
+from quorate.server.config import ServerConfig
 from quorate.server.driver import Driver
 from quorate.server.founding import attend_founding
 from quorate.server.ports.listening import listen
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.ports.peer_links import PeerLinks
 from quorate.server.process.finding_log import warn_without_leader
-from quorate.server.process.setup import report_failure
-from quorate.storage.identity import has_identity
-from quorate.storage.store import Store
-from quorate.wire.announcement import COMPARISON, FEATURES
-from quorate.wire.peer_hello import Hello
+from quorate.server.process.setup import running_tasks
+from quorate.server.running_node import RunningNode, initialize_store, open_store
+from quorate.storage.identity import Identity, has_identity, load_identity
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
@@ -91,14 +85,17 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         if node not in members:
             raise ValueError(f"node {node} is not among the members {sorted(members)}")
         self._service = Service(lambda: _Machine(new_machine()), _encode_machine_reply)
-        self._node_id = NodeId(node)
-        self._members = tuple(
-            Member(NodeId(member), address) for member, address in sorted(members.items())
+        self._config = ServerConfig(
+            node=NodeId(node),
+            data_dir=os.fspath(directory),
+            client_address="",
+            peer_address=members[node],
+            members=tuple(Member(NodeId(each), members[each]) for each in sorted(members)),
+            initialize=cluster,
+            settings=settings or NodeSettings(),
+            tls=tls,
         )
-        self._directory = directory
         self._cluster = cluster
-        self._settings = settings or NodeSettings()
-        self._tls = tls
         self._stack = contextlib.AsyncExitStack()
         self._node: Node | None = None
         self._driver: Driver | None = None
@@ -115,11 +112,9 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             NotExecutedError: there was no leader in time. The command will never be executed.
             OutcomeUnknownError: the command was executed once or not at all.
         """
-        if len(command) > self._settings.limits.max_value_bytes:
-            raise ValueError(
-                f"a command has at most {self._settings.limits.max_value_bytes} bytes, not "
-                f"{len(command)}"
-            )
+        limit = self._config.settings.limits.max_value_bytes
+        if len(command) > limit:
+            raise ValueError(f"a command has at most {limit} bytes, not {len(command)}")
         reply = await self._call(Write(_as_bytes(command)), size=len(command))
         assert isinstance(reply, bytes)
         return reply
@@ -183,115 +178,46 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         await self._stack.aclose()
 
     async def _start(self) -> None:
-        loop = asyncio.get_running_loop()
-        enter = self._stack.enter_context
-        address = next(m.peer_address for m in self._members if m.id == self._node_id)
+        config, enter = self._config, self._stack.enter_context
         tls = None
-        if self._tls is not None:
-            tls = enter(contextlib.closing(NodeTls(self._tls, self._node_id, address)))
+        if config.tls is not None:
+            tls = NodeTls(config.tls, config.node, config.peer_address)
             tls.set_cluster(self._cluster)
-        listeners = enter(contextlib.closing(await listen((address,), kind="peer")))
-        store = self._open_store(enter(DirectoryDisk(self._directory, create=True)))
-        enter(contextlib.closing(store))
-        log = LogWriter(store, loop, on_failure=self._fail, on_warning=_log.warning)
-        enter(contextlib.closing(log))
-        snapshots = SnapshotWorker(
-            store.snapshots, loop, on_failure=self._fail, on_warning=_log.warning
-        )
-        enter(contextlib.closing(snapshots))
-        identity = store.identity
-        rng = random.Random(secrets.randbits(64))
-        node = Node(
-            identity,
-            durable=store.take_durable_state(),
-            rng=rng,
-            now=monotonic_us(),
-            settings=self._settings,
-            raft_state_bytes=store.raft_state_bytes,
-            info=NodeInfo(
-                peer_address=address,
-                cluster_id=identity.cluster_id,
-                data_id=identity.data_id,
-                started_ms=wall_clock_ms(),
-            ),
-            service=self._service,
-        )
-        hello = Hello(
-            cluster_id=identity.cluster_id,
-            sender=identity.node,
-            to=None,
-            data_id=identity.data_id,
-            boot=identity.boot,
-            client_address="",
-            peer_address=address,
-            life=secrets.token_hex(8),
-            levels=self._settings.levels,
-            # A program's machine has no quarantine that an operator could end.
-            features=tuple(each for each in FEATURES if each != COMPARISON),
-            first_term=node.raft.current_term,
-            first_index=node.raft.last_index,
-        )
-        links = PeerLinks(
-            hello,
-            node.raft.membership,
-            store=store,
-            founding=node.founding,
-            rng=rng,
-            given_addresses={member.id: member.peer_address for member in self._members},
-            on_failure=self._fail,
-            tls=tls,
-        )
-        if tls is not None:
-            tls.watch(links.end_revoked_links)
-        driver = Driver(
-            node, loop, peers=links, log=log, snapshots=snapshots, on_failure=self._fail
-        )
-        log.start(driver.written)
-        snapshots.start(driver)
-        links.start(driver)
-        self._node, self._driver, self._client = node, driver, _LocalClient()
-        self._connection = driver.clients.connected(self._client)
-        self._stack.push_async_callback(links.close)
-        self._stack.push_async_callback(self._stop)
-        await listeners.accept(links.incoming_protocol)
-        driver.start()
-        founding = attend_founding(node.founding, links, identity, patience_s=FOUNDING_PATIENCE_S)
-        attending = asyncio.create_task(founding)
-        attending.add_done_callback(report_failure)
-        self._stack.callback(attending.cancel)
-        self._stack.callback(loop.create_task(warn_without_leader(node.raft)).cancel)
-
-    def _open_store(self, disk: DirectoryDisk) -> Store:
+        peers = enter(closing(await listen((config.peer_address,), kind="peer")))
+        disk = enter(DirectoryDisk(config.data_dir, create=True))
         if not has_identity(disk):
-            Store.initialize(
-                disk,
-                cluster_id=self._cluster,
-                node=self._node_id,
-                data_id=secrets.token_hex(16),
-                members=self._members,
-            )
-        store = Store.open(disk)
-        if (store.identity.node, store.identity.cluster_id) != (self._node_id, self._cluster):
-            store.close()
+            initialize_store(config, disk, tls, self._cluster)
+        self._check_owner(load_identity(disk))
+        store = enter(closing(open_store(config, disk, tls)))
+        running = RunningNode(
+            config, self._service, store, peers, tls=tls, process=NodeInfo(), on_failure=self._fail
+        )
+        enter(closing(running))
+        self._stack.push_async_callback(running.stop)
+        self._node, self._driver, self._client = running.node, running.driver, _LocalClient()
+        self._connection = running.driver.clients.connected(self._client)
+        self._stack.push_async_callback(self._leave, running.driver)
+        await running.start()
+        founding = attend_founding(running, patience_s=FOUNDING_PATIENCE_S)
+        enter(running_tasks(founding, warn_without_leader(running.node.raft)))
+
+    def _check_owner(self, identity: Identity) -> None:
+        config = self._config
+        if (identity.node, identity.cluster_id) != (config.node, self._cluster):
             raise ValueError(
-                f"{self._directory} belongs to node {store.identity.node} of cluster "
-                f"{store.identity.cluster_id!r}: give node {self._node_id} of cluster "
+                f"{config.data_dir} belongs to node {identity.node} of cluster "
+                f"{identity.cluster_id!r}: give node {config.node} of cluster "
                 f"{self._cluster!r} a directory of its own"
             )
-        return store
 
-    async def _stop(self) -> None:
-        driver = self._driver
-        if driver is None:
-            return
+    async def _leave(self, driver: Driver) -> None:
         self._is_leaving = True
         try:
             if self._client.failure is None:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self._settings.stop_timeout_s):
+                    async with asyncio.timeout(self._config.settings.stop_timeout_s):
                         await driver.leave()
         finally:  # also if the program does not want to wait for that
-            driver.stop()
             self._driver, self._is_leaving = None, False
             self._client.end(OutcomeUnknownError("the node was stopped"))
 
@@ -300,7 +226,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
 
         Its state is unknown then, so it must not go on. Every call raises the error from now on.
         """
-        _log.error("node %d has stopped: %r", self._node_id, error, exc_info=error)
+        _log.error("node %d has stopped: %r", self._config.node, error, exc_info=error)
         if self._driver is not None:
             self._driver.stop()
         if isinstance(error, ApplyError):

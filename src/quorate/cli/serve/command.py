@@ -41,11 +41,12 @@ from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
-from quorate.server.founding import StartError
+from quorate.server.config import ServerConfig
+from quorate.server.errors import StartError
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.setup import make_threads_small
-from quorate.server.serve import ServerConfig, run_server
+from quorate.server.serve import run_server
 from quorate.storage.errors import StorageError
 
 _RAFT = Settings()

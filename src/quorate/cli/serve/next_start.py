@@ -6,9 +6,9 @@ from pathlib import Path
 import click
 
 from quorate.runtime.clock import monotonic_us
+from quorate.server.config import ServerConfig, check_identity
 from quorate.server.file_checks.data_directory import why_not_own
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.serve import ServerConfig, check_identity
 from quorate.storage.identity import Identity
 
 _READ_AGAIN_US = 60_000_000

@@ -30,8 +30,8 @@ from quorate.runtime.files.directory_names import directory_name_problem
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.server.archiving.settings import ArchiveSettings
+from quorate.server.config import ServerConfig
 from quorate.server.process.memory import Memory, find_memory
-from quorate.server.serve import ServerConfig
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name

@@ -29,10 +29,12 @@ from quorate.admin.leader_client import LeaderClient
 from quorate.admin.member_steps import START_ADVICE, check_new_node, rejoin_member
 from quorate.client.connection.access import Access
 from quorate.runtime.tls_settings import CertificateError
-from quorate.server.founding import ClusterExistsError, has_data
+from quorate.server.config import ServerConfig
+from quorate.server.errors import ClusterExistsError
+from quorate.server.founding import has_data
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.process.environment import ServerEnvironment
-from quorate.server.serve import ServerConfig, run_server
+from quorate.server.serve import run_server
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log
 from quorate.storage.snapshots import named_snapshots
@@ -46,31 +48,31 @@ _REPEAT_LINE_S = 30.0
 log = logging.getLogger("quorate")
 
 
-def run_rejoining(config: ServerConfig, surroundings: ServerEnvironment) -> None:
+def run_rejoining(config: ServerConfig, environment: ServerEnvironment) -> None:
     """Runs a server like `run_server`, with the same errors, and lets it in if it has no data."""
     others = [member.client_address for member in config.members if member.id != config.node]
     config = msgspec.structs.replace(config, rejoins=True, join=tuple(others))
     log.addFilter(partial(_cut_advice_on_lost_data, config.node))
-    identity = _identity_without_data(config, surroundings)
+    identity = _identity_without_data(config, environment)
     if identity is None or identity.members:
         try:
-            run_server(config, surroundings)
+            run_server(config, environment)
         except ClusterExistsError:
             # The server's handler is gone, and process 1 of a container has no default one.
             signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit())
-            is_empty = not has_data(config.data_dir, surroundings)
-            if not is_empty and _identity_without_data(config, surroundings) is None:
+            is_empty = not has_data(config.data_dir, environment)
+            if not is_empty and _identity_without_data(config, environment) is None:
                 raise
         else:
             return
-        identity = _make_joining_identity(config, surroundings)
+        identity = _make_joining_identity(config, environment)
     log.warning(
         "cluster %s exists, and the data of node %d are not here: it rejoins by itself",
         identity.cluster_id,
         identity.node,
     )
     with _in_thread(partial(_rejoin, config, identity.data_id)):
-        run_server(config, surroundings)
+        run_server(config, environment)
 
 
 def _cut_advice_on_lost_data(node: int, record: logging.LogRecord) -> bool:
@@ -84,13 +86,11 @@ def _cut_advice_on_lost_data(node: int, record: logging.LogRecord) -> bool:
 # --------------------------------------------------------------------- the directory
 
 
-def _identity_without_data(
-    config: ServerConfig, surroundings: ServerEnvironment
-) -> Identity | None:
+def _identity_without_data(config: ServerConfig, environment: ServerEnvironment) -> Identity | None:
     """Returns the directory's identity if it is this node's, and has no entry and no snapshot."""
-    if not has_data(config.data_dir, surroundings):
+    if not has_data(config.data_dir, environment):
         return None
-    with surroundings.open_disk(config.data_dir, create=False) as disk:
+    with environment.open_disk(config.data_dir, create=False) as disk:
         identity = load_identity(disk)
         is_own = (identity.cluster_id, identity.node) == (config.initialize, config.node)
         if not is_own or identity.foundation is not None or named_snapshots(disk):
@@ -99,11 +99,11 @@ def _identity_without_data(
         return None if contents.entries or contents.start.index else identity
 
 
-def _make_joining_identity(config: ServerConfig, surroundings: ServerEnvironment) -> Identity:
+def _make_joining_identity(config: ServerConfig, environment: ServerEnvironment) -> Identity:
     assert config.initialize is not None
     cluster_id, node, data_id = config.initialize, config.node, secrets.token_hex(16)
     identity = Identity(cluster_id=cluster_id, node=node, data_id=data_id, members=())
-    with surroundings.open_disk(config.data_dir, create=True) as disk:
+    with environment.open_disk(config.data_dir, create=True) as disk:
         if has_identity(disk):
             save_identity(disk, identity)
         else:
@@ -162,7 +162,7 @@ async def _attempt(config: ServerConfig, data_id: str) -> str:
 def _access(config: ServerConfig) -> Access:
     """Returns how this node logs in, with its present certificates."""
     tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
-    return Access(password=config.login_password, tls=None if tls is None else tls.as_client())
+    return config.access(tls)
 
 
 @contextlib.contextmanager

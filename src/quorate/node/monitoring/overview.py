@@ -1,10 +1,11 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
 from collections.abc import Callable
+from typing import Protocol
 
 import msgspec
 
-from quorate.codec.origin import NO_ORIGIN, Origin
+from quorate.codec.origin import Origin
 from quorate.kv.query import Figures, Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
@@ -34,7 +35,7 @@ _LARGE_MESSAGE_US = 3_000_000
 
 
 class NodeView(msgspec.Struct, frozen=True):
-    """A node at one moment.
+    """A node at one point in time.
 
     Attributes:
         status: of the node.
@@ -50,27 +51,37 @@ class NodeView(msgspec.Struct, frozen=True):
     max_memory: int
 
 
+class ServerFacts(Protocol):
+    """What only the server around a node knows: the state of its files and of its archive."""
+
+    def list_file_problems(self) -> tuple[FileProblem, ...]:
+        """Returns what is wrong with the files that the next start needs."""
+
+    def describe_archive(self) -> ArchiveStatus | None:
+        """Returns the state of the archive; None if the node writes none."""
+
+    def former_archive(self) -> str:
+        """Returns where the data was archived before, if the node writes no archive now."""
+
+    def acknowledge(self, finding: str) -> bool:
+        """Ends a finding that waits for an operator; returns whether the node had it."""
+
+
 class Overview:
     """Collects what a node can say about itself.
 
     Args:
         replica: of this node.
-        level: of the cluster.
+        level: the feature level of the cluster.
         info: what does not change while the node runs.
-        comparer: of this node.
+        comparer: compares the replica with the others.
+        refusals: the commands and connections that the node has refused.
+        disk: measures the writes to the log.
+        read_origin: returns the cluster's origin once that is final.
         election_timeout_us: of this node.
 
     Attributes:
-        info: see above.
         stamps: for the operator's orders.
-        comparer: see above.
-        describe_archive: set by the runtime of a node that has one.
-        refusals: set by the node.
-        disk: set by the node.
-        list_file_problems: set by the runtime.
-        former_archive: set by the runtime; see `NodeStatus`.
-        acknowledge: set by the runtime; ends a finding, and returns whether the node had it.
-        read_origin: set by the node; returns the cluster's origin once that is final.
         serving: what keeps the node from serving.
         findings: updated with each status.
     """
@@ -82,38 +93,46 @@ class Overview:
         info: NodeInfo,
         *,
         comparer: Comparer,
+        refusals: Refusals,
+        disk: DiskMeter,
+        read_origin: Callable[[], Origin],
         election_timeout_us: int,
     ) -> None:
-        self._level = level
         self.info = info
-        self.stamps = OrderStamps(replica.raft, info)
         self.comparer = comparer
-        self.describe_archive: Callable[[], ArchiveStatus | None] = lambda: None
-        self.refusals = Refusals()
-        self.disk = DiskMeter()
-        self.list_file_problems: Callable[[], tuple[FileProblem, ...]] = tuple
-        self.former_archive = ""
-        self.acknowledge: Callable[[str], bool] = lambda _finding: False
+        self.read_origin = read_origin
+        self.stamps = OrderStamps(replica.raft, info)
         self.serving = ServingState(info.data_id)
-        self.read_origin: Callable[[], Origin] = lambda: NO_ORIGIN
         self.findings = FindingTracker()
+        self._level = level
+        self._refusals = refusals
+        self._disk = disk
+        self._server: ServerFacts | None = None
         self._replica = replica
         self._raft = replica.raft
         self._index_at_start = replica.raft.last_index
         self._election_timeout_us = election_timeout_us
         self._links = LinkStates()
 
+    def include(self, server: ServerFacts) -> None:
+        """Adds the facts of the node's server to each status from now on."""
+        self._server = server
+
+    def acknowledge(self, finding: str) -> bool:
+        """Ends a finding that waits for an operator; returns whether the node had it."""
+        return self._server is not None and self._server.acknowledge(finding)
+
     def link_made(self, peer: NodeId) -> None:
         """Notes a connection over which this node sends to another one."""
         self._links.note_made(peer)
 
-    def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
+    def link_failed(self, peer: NodeId, error: str, *, is_refused: bool) -> None:
         """Notes why there is no such connection."""
         if self._raft.configuration.member(peer) is None:
             self._links.forget(peer)  # the number of other nodes has no bound
             return
         now = self.info.read_monotonic_us()
-        self._links.note_failure(peer, trouble, now, is_refused=is_refused)
+        self._links.note_failure(peer, error, now, is_refused=is_refused)
 
     # ------------------------------------------------------------------ addresses
 
@@ -180,7 +199,7 @@ class Overview:
 
     def _facts(self, connections: int) -> NodeStatus:
         raft, info, taker = self._raft, self.info, self._replica.taker
-        figures = self.figures
+        figures, server = self.figures, self._server
         now, moved_at = info.read_monotonic_us(), self._replica.moved_at
         taking, receiving = taker.snapshot_under_way, raft.receiving
         return NodeStatus(
@@ -233,16 +252,16 @@ class Overview:
             build=info.build,
             tls_mode=info.tls_mode,
             certificates=info.list_certificates(),
-            file_problems=self.list_file_problems(),
-            archive=self.describe_archive(),
-            refusals=self.refusals.list_recent(now),
-            refused_connections=self.refusals.count_recent_connections(now),
-            disk=self.disk.describe(info.measure_free_space(), now),
+            file_problems=() if server is None else server.list_file_problems(),
+            archive=None if server is None else server.describe_archive(),
+            refusals=self._refusals.list_recent(now),
+            refused_connections=self._refusals.count_recent_connections(now),
+            disk=self._disk.describe(info.measure_free_space(), now),
             resident_bytes=info.measure_memory(),
             has_listen_options=info.has_listen_options,
             is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
             findings=(),
-            former_archive=self.former_archive,
+            former_archive="" if server is None else server.former_archive(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self._election_timeout_us // 1000,

@@ -65,7 +65,6 @@ class Archiver:
         self._idle_listing_s = settings.idle_listing_s
         self._listed_at_s = self._complete_at_s = _now_s()
         self._task: asyncio.Task[None]
-        node.overview.describe_archive = self._status
 
     def start(self) -> None:
         log.info("it archives to %s", self._log.archive.location)
@@ -85,7 +84,8 @@ class Archiver:
         if self._snapshots.task is not None:
             self._snapshots.task.cancel()
 
-    def _status(self) -> ArchiveStatus:
+    def status(self) -> ArchiveStatus:
+        """Describes the archive as this node knows it."""
         memory = self._keeper.memory
         attempts = (self._rounds, self._snapshots.copies, self._snapshots.removals)
         failed = next((each for each in attempts if each.trouble), self._rounds)

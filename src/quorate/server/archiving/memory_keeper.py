@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from quorate.archive.memory import ArchiveMemory, load_memory, save_memory
 from quorate.codec.errors import DecodeError
 from quorate.node.findings.archive import BEGUN_ANEW, GAP, STOPPED
-from quorate.node.monitoring.overview import Overview
 from quorate.runtime.background import in_background
 from quorate.server.process.setup import report_failure
 from quorate.storage.disk import Disk
@@ -28,27 +27,27 @@ class MemoryKeeper:
 
     Args:
         disk: the data directory.
-        overview: reports an archive that the node no longer writes, and passes acknowledgements on.
+
+    Attributes:
+        former_location: of an archive that the node no longer writes; else empty.
     """
 
-    def __init__(self, disk: Disk, overview: Overview) -> None:
+    def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self._overview = overview
         self._saved: ArchiveMemory | None = None
         try:
             self._saved = load_memory(disk)
         except DecodeError as error:
             log.warning("%s: the node cannot tell whether its archive has lost objects", error)
         self._memory = self._saved
-        overview.former_archive = "" if self._saved is None else self._saved.location
+        self.former_location = "" if self._saved is None else self._saved.location
         self._is_due = asyncio.Event()
         self._is_stopping = False
         self._task: asyncio.Task[None]
-        overview.acknowledge = self._acknowledge
 
     def use_location(self, location: str) -> None:
         """Notes that the node archives. Another location than before is the operator's choice."""
-        self._overview.former_archive = ""
+        self.former_location = ""
         if self._memory is None or self._memory.location != location:
             if self._memory is not None:
                 log.info("its data was archived in %s before", self._memory.location)
@@ -81,10 +80,11 @@ class MemoryKeeper:
         await asyncio.wait((self._task,), timeout=_FINAL_SAVE_TIMEOUT_S)
         self._task.cancel()
 
-    def _acknowledge(self, finding: str) -> bool:
+    def acknowledge(self, finding: str) -> bool:
+        """Ends a finding about the archive; returns whether the node had it."""
         memory = self._memory
-        if finding == STOPPED and self._overview.former_archive:
-            self._memory, self._overview.former_archive = None, ""
+        if finding == STOPPED and self.former_location:
+            self._memory, self.former_location = None, ""
         elif finding == BEGUN_ANEW and memory is not None and memory.loss is not None:
             self._memory = replace(memory, loss=None)
         elif finding == GAP and memory is not None and memory.gaps:

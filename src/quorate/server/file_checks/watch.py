@@ -16,7 +16,7 @@ from quorate.server.file_checks.next_start import NextStart
 from quorate.server.file_checks.peer_trust import why_distrusted
 from quorate.server.file_checks.repeated_check import RepeatedCheck
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.process.setup import report_failure
+from quorate.server.process.setup import running_tasks
 from quorate.storage.store import Store
 
 CHECK_S = 1.0
@@ -32,7 +32,7 @@ class FileWatch:
     """The checks of one node.
 
     Args:
-        node: reports the results.
+        node: knows the members.
         store: its data directory.
         tls: None for plain text.
         next_start: None if the options cannot be read again.
@@ -57,7 +57,6 @@ class FileWatch:
         self._data = RepeatedCheck("the directory", self._find_data_problem)
         self._options = RepeatedCheck("its files", self._find_options_problem)
         self._distrust: dict[int, str] = {}
-        node.overview.list_file_problems = self._list_problems
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -65,16 +64,11 @@ class FileWatch:
         checks = [self._watch_data(), self._watch_options()]
         if self._tls is not None:
             checks.append(self._watch_peers(self._tls))
-        tasks = [asyncio.create_task(check) for check in checks]
-        for task in tasks:
-            task.add_done_callback(report_failure)
-        try:
+        with running_tasks(*checks):
             yield
-        finally:
-            for task in tasks:
-                task.cancel()
 
-    def _list_problems(self) -> tuple[FileProblem, ...]:
+    def list_problems(self) -> tuple[FileProblem, ...]:
+        """Returns what the last checks have found."""
         problems = [
             FileProblem("data", self._data.problem),
             FileProblem("options", self._options.problem),

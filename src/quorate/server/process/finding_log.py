@@ -14,7 +14,7 @@ from quorate.node.findings.tracker import FindingChange
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.node import Node
 from quorate.raft.server_state import ServerState
-from quorate.server.process.setup import report_failure
+from quorate.server.process.setup import running_tasks
 
 CHECK_PERIOD_S = 1.0
 
@@ -29,12 +29,10 @@ def logging_findings(node: Node) -> Iterator[None]:
     """Checks the node for findings, also while no client asks for its status."""
     stalls = _StallWatch(node.meter.disk)
     threading.Thread(target=stalls.run, name="stall-watch", daemon=True).start()
-    watching = asyncio.create_task(_watch(node, stalls))
-    watching.add_done_callback(report_failure)
     try:
-        yield
+        with running_tasks(_watch(node, stalls)):
+            yield
     finally:
-        watching.cancel()
         stalls.stop.set()
 
 

@@ -4,13 +4,14 @@ SIGPIPE and SIGXFSZ are not handled: Python ignores them, so that the call at fa
 """
 
 import asyncio
+import contextlib
 import ctypes
 import gc
 import logging
 import resource
 import signal
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from functools import partial
 
 import msgspec
@@ -62,7 +63,7 @@ def handle_signals(
     Args:
         stop: called when the process is to end.
         say: called with a line about a signal that changes nothing.
-        reload: called at SIGHUP, if there are files to read anew.
+        reload: called at SIGHUP, if there are files to read again.
     """
     loop = asyncio.get_running_loop()
     for number in signal.Signals:  # those that the system has: macOS lacks SIGPWR
@@ -197,6 +198,19 @@ def fatal_error(context: Mapping[str, object]) -> BaseException | None:
     future = context.get("future")
     is_late_result = isinstance(future, asyncio.Future) and not isinstance(future, asyncio.Task)
     return None if is_late_result and isinstance(error, OSError) else error
+
+
+@contextlib.contextmanager
+def running_tasks(*coroutines: Coroutine[None, None, None]) -> Iterator[None]:
+    """Runs coroutines as tasks, and cancels them when the context is left."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    for task in tasks:
+        task.add_done_callback(report_failure)
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 def report_failure(task: asyncio.Task[None]) -> None:

@@ -6,9 +6,9 @@ import contextlib
 from quorate.node.findings.catalogue import FINDINGS, findings_of
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import monotonic_us
+from quorate.server.running_node import RunningNode
 from quorate.server.web.messages import HttpError
 from quorate.server.web.node_client import NodeClient
-from quorate.server.web.visit import RunningNode
 
 READY_TIMEOUT_S = 0.8
 """How long the read may take. Kubernetes waits 1 s for an answer by default."""
@@ -21,7 +21,7 @@ async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str
     replica = running.node.replica
     if replica.is_working(monotonic_us()):
         return None
-    with contextlib.closing(NodeClient(running.clients, addresses)) as client:
+    with contextlib.closing(NodeClient(running.driver.clients, addresses)) as client:
         try:
             async with asyncio.timeout(READY_TIMEOUT_S):
                 await client.confirm_read()

@@ -8,6 +8,7 @@ from importlib.resources import files
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.running_node import RunningNode
 from quorate.server.web import backup, keys, operations, views
 from quorate.server.web.admission import (
     check_host,
@@ -24,7 +25,7 @@ from quorate.server.web.messages import (
 )
 from quorate.server.web.node_client import NodeClient
 from quorate.server.web.readiness import why_not_ready
-from quorate.server.web.visit import RunningNode, Visit
+from quorate.server.web.visit import Visit
 
 _CONTENT_TYPES = {
     "css": "text/css; charset=utf-8",
@@ -119,7 +120,7 @@ class Site:
         name, password = credentials_in(request) or (None, None)
         access = Access(name, password, None if self._tls is None else self._tls.as_client())
         with contextlib.ExitStack() as stack:
-            client = NodeClient(running.clients, request.addresses)
+            client = NodeClient(running.driver.clients, request.addresses)
             stack.callback(client.close)
             if not running.node.gateway.is_unauthenticated(client.id):  # no password is needed
                 check_host(request, self._own_names)

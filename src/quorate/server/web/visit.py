@@ -8,21 +8,11 @@ import msgspec
 
 from quorate.client.connection.access import Access
 from quorate.node.node import Node
-from quorate.server.ports.clients import Clients
 from quorate.server.web.messages import HttpError, HttpRequest
 from quorate.server.web.node_client import NodeClient
 from quorate.storage.store import Store
 
 ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
-
-
-@dataclass(frozen=True, slots=True)
-class RunningNode:
-    """The parts of a server that the HTTP port uses."""
-
-    node: Node
-    clients: Clients
-    store: Store
 
 
 @dataclass(frozen=True, slots=True)

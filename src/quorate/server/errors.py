@@ -1,0 +1,21 @@
+"""Why a server does not start, or ends in order to start again."""
+
+
+class StartError(Exception):
+    """The server cannot start; the text says what is wrong and what to do."""
+
+
+class ClusterExistsError(StartError):
+    """The node has no data and was to begin a cluster, but a member says that it exists."""
+
+
+class HealingOrderedError(Exception):
+    """The server has ended, to begin again without data (`cli.healing`).
+
+    Attributes:
+        servers: the client addresses of the other members.
+    """
+
+    def __init__(self, servers: tuple[str, ...]) -> None:
+        super().__init__()
+        self.servers = servers

@@ -1,0 +1,50 @@
+"""What a server does beside its node: it checks its files and writes the archive."""
+
+from quorate.protocol.status import ArchiveStatus, FileProblem
+from quorate.server.archiving.archiver import Archiver
+from quorate.server.archiving.memory_keeper import MemoryKeeper
+from quorate.server.file_checks.watch import FileWatch
+from quorate.server.running_node import RunningNode
+
+
+class Upkeep:
+    """The file checks and the archive of one server, and the `ServerFacts` of its node's status.
+
+    A server without an archive still remembers one that it wrote before.
+
+    Attributes:
+        files: checks the files that the next start needs.
+    """
+
+    def __init__(self, running: RunningNode) -> None:
+        config, node, store = running.config, running.node, running.store
+        self.files = FileWatch(node, store, running.tls, config.next_start, running.connect_address)
+        self._keeper = MemoryKeeper(store.disk)
+        self._archiver = None
+        if config.archive is not None:
+            self._archiver = Archiver(config.archive, node, store, self._keeper)
+
+    def start_archiving(self) -> None:
+        self._keeper.start()
+        if self._archiver is not None:
+            self._archiver.start()
+
+    async def stop_archiving(self, *, writes_rest: bool) -> None:
+        """Ends the work, after a short attempt to archive the last entries if that is wanted."""
+        if self._archiver is not None:
+            await self._archiver.stop(writes_rest=writes_rest)
+        await self._keeper.stop()
+
+    # ------------------------------------------------------------------ as `ServerFacts`
+
+    def list_file_problems(self) -> tuple[FileProblem, ...]:
+        return self.files.list_problems()
+
+    def describe_archive(self) -> ArchiveStatus | None:
+        return None if self._archiver is None else self._archiver.status()
+
+    def former_archive(self) -> str:
+        return self._keeper.former_location
+
+    def acknowledge(self, finding: str) -> bool:
+        return self._keeper.acknowledge(finding)
