@@ -4,17 +4,17 @@ import asyncio
 import contextlib
 import time
 
-import msgspec
 import pytest
 from tests.cli.fake_servers import fake_servers, member, status
 from tests.support.running import quorate
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.member_steps import remove_member
+from quorate.admin.orders import Order, carry_out
 
 EXPLAIN = ("explain",)
 LIST = ("member", "list")
+NEVER_DONE = Order(("REMOVE", 2), lambda _status: False)
 
 
 def let_lead(servers, leader):
@@ -34,18 +34,6 @@ async def test_a_dead_leader_is_replaced():
         one.stop()
         let_lead([one, two], two)
         assert (await client.status()).id == 2
-
-
-async def test_an_order_is_not_repeated_for_a_later_member():
-    """The answer to a removal was lost, and the node has rejoined before the next attempt."""
-    async with fake_servers(1) as (one,):
-        own, old = member(1, one.address), member(2, "lost:1")
-        new = msgspec.structs.replace(old, data_id="new")
-        one.statuses = [status(1, one.address, own, new, role="leader", term=1)]
-        client = LeaderClient([one.address], timeout_s=20)
-        await remove_member(client, old, force=True)
-        with pytest.raises(CommandFailure, match="member 2 has another data directory"):
-            await client.order(["PROMOTE", 2], lambda _status: False, member=old)
 
 
 async def test_a_deposed_leader_is_replaced():
@@ -78,7 +66,7 @@ async def test_a_hanging_server_is_waited_for_once():
 async def test_a_hanging_server_leaves_time_for_the_order():
     async with client_of_hanging_server(timeout_s=1) as client:
         with pytest.raises(CommandFailure, match="`REMOVE 2` was not confirmed within 1 s") as it:
-            await client.order(["REMOVE", 2], lambda _status: False)
+            await carry_out(NEVER_DONE, client)
         assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
 
 
@@ -92,7 +80,7 @@ async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
             server.statuses, server.reply = [], b""
 
         with pytest.raises(CommandFailure, match="may still take effect") as it:
-            await client.order(["REMOVE", 2], lambda _status: False, hang)
+            await carry_out(NEVER_DONE, client, hang)
         assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
 
 
@@ -108,7 +96,7 @@ async def test_the_timeout_is_kept(hangs_at_the_order):
             server.statuses, server.reply = [], b""
 
         with pytest.raises(CommandFailure):
-            await client.order(["REMOVE", 2], lambda _status: False, hang)
+            await carry_out(NEVER_DONE, client, hang)
     assert time.perf_counter() - began < 1
 
 

@@ -1,18 +1,13 @@
-"""Finds the leader, gives it orders, and waits until they have taken effect.
-
-The leader answers an order as soon as the order is in its log, and the order may be lost if that
-leader fails. So an order is repeated until the leader's status shows the result. Each copy has the
-stamp of the status that it was decided on, so one that arrives late does nothing
-(`node.cluster.orders`).
-"""
+"""Finds the leader of a cluster over the network, and takes orders to it."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import common_cluster, only_cluster
+from quorate.admin.orders import Order, Receipt, may_take_effect
 from quorate.admin.survey import ask_each, check_admitted, statuses_in
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.ask import (
@@ -26,7 +21,7 @@ from quorate.client.connection.ask import (
 )
 from quorate.node.cluster.orders import TEMPORARY_CODES, order_conditions
 from quorate.protocol.replies import ErrorReply
-from quorate.protocol.status import MemberStatus, NodeStatus
+from quorate.protocol.status import NodeStatus
 from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.resp_client import ReceivedReply
 
@@ -38,7 +33,7 @@ _STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
 """A node of an earlier release does not pass this order on if it has a stamp."""
 
 
-class _Route(NamedTuple):
+class _LeaderRoute(NamedTuple):
     """How to reach the leader.
 
     Attributes:
@@ -52,7 +47,7 @@ class _Route(NamedTuple):
 
 
 class LeaderClient:
-    """Sends commands to the current leader.
+    """Sends commands to the current leader; the `OrderChannel` of the command line.
 
     Args:
         servers: client addresses of some of the cluster's nodes.
@@ -65,11 +60,10 @@ class LeaderClient:
     ) -> None:
         self._access = access
         self._may_have_ordered = False
-        self._is_unanswered = False  # a copy of the present order
         self._given = tuple(servers)
         self._servers = list(servers)  # the given ones come first
         self._cluster: ClusterIdentity | None = None
-        self._leader: _Route | None = None
+        self._leader: _LeaderRoute | None = None
         self._unreachable_leader = ""
         self._timeout_s = timeout_s
         self._deadline = asyncio.get_running_loop().time() + timeout_s
@@ -142,11 +136,11 @@ class LeaderClient:
             check_admitted(asked)
         answers = statuses_in(asked)
         self._stay_with_cluster(answers[: len(self._given)])
-        routes = [_Route(server) for server in servers]
+        routes = [_LeaderRoute(server) for server in servers]
         if leader_among(only_cluster(self._cluster, answers)) is None:
             # Its followers may reach a leader that this machine cannot reach.
             through_followers = [
-                _Route(server, status.leader)
+                _LeaderRoute(server, status.leader)
                 for server, status in zip(servers, answers, strict=True)
                 if status is not None and status.leader not in {None, status.id}
             ]
@@ -171,67 +165,13 @@ class LeaderClient:
         if known is None or not known.identity:
             self._cluster = found or known
 
-    async def _status_over(self, route: _Route) -> NodeStatus | None:
+    async def _status_over(self, route: _LeaderRoute) -> NodeStatus | None:
         return await ask_status(
             route.server, timeout_s=self._answer_timeout_s, access=self._access, member=route.member
         )
 
-    async def order(
-        self,
-        arguments: Sequence[str | int],
-        is_done: Callable[[NodeStatus], bool],
-        watch: Callable[[NodeStatus], None] = lambda _status: None,
-        *,
-        command: bytes = b"QUORATE.MEMBER",
-        member: MemberStatus | None = None,
-        check_with: str = "quorate member list",
-    ) -> NodeStatus:
-        """Repeats an order until it has taken effect.
-
-        Args:
-            arguments: the arguments of the command.
-            is_done: tells from the leader's status whether the order has taken effect.
-            watch: called with each status of the leader until then.
-            command: the name of the command.
-            member: the member that the order is about. It is not given for a later member with
-                that number.
-            check_with: what shows the effect, in case the order is not confirmed.
-
-        Returns:
-            The first status that shows the effect.
-
-        Raises:
-            CommandFailure: the leader refuses the order, or it takes too long.
-        """
-        is_accepted = self._is_unanswered = False
-        complaint = (
-            f"the change `{' '.join(map(str, arguments))}` was not confirmed within "
-            f"{self._timeout_s:g} s, but may still take effect: check with `{check_with}`"
-        )
-        while True:
-            may_act = is_accepted or self._is_unanswered
-            status = await self.status(complaint=complaint if may_act else "")
-            watch(status)
-            if is_done(status):
-                return status
-            present = None if member is None else member_of(status, member.id)
-            if member is not None and present is not None and present.data_id != member.data_id:
-                if not member.data_id and not may_act:
-                    member = present  # a first member has reported its data id
-                elif status.configuration_is_committed:
-                    raise CommandFailure(
-                        f"member {member.id} has another data directory than when this command "
-                        "began, and is left as it is: check with `quorate member list`",
-                        ExitStatus.OUTCOME_UNKNOWN,
-                    )
-            # If no change is in progress, an order that was accepted was lost with its leader.
-            elif not is_accepted or status.configuration_is_committed:
-                conditions = order_conditions(status, member)
-                is_accepted = await self._send(command, arguments, conditions) or is_accepted
-            await self.pause(complaint, ExitStatus.OUTCOME_UNKNOWN)
-
     async def pause(self, complaint: str, status: ExitStatus = ExitStatus.FAILED) -> None:
-        """Waits a moment before the next attempt.
+        """Waits briefly before the next attempt.
 
         Raises:
             CommandFailure: the time is up; it has this complaint and exit status.
@@ -239,43 +179,6 @@ class LeaderClient:
         await asyncio.sleep(min(_PAUSE_S, self._remaining_s))
         if self._remaining_s == 0:
             raise CommandFailure(complaint, status)
-
-    async def _send(
-        self, name: bytes, arguments: Sequence[str | int], conditions: Sequence[str]
-    ) -> bool:
-        """Sends an order to the leader; returns whether the leader has accepted it."""
-        assert self._leader is not None, "its status was asked for before"
-        server, member = self._leader
-        encoded = [str(word).encode() for word in (*arguments, *conditions)]
-        command = command_to_member(member, name, *encoded)
-        try:
-            reply = await ask(
-                server, *command, timeout_s=self._answer_timeout_s, access=self._access
-            )
-        except AccessRefusedError as error:
-            if self._may_have_ordered:
-                raise CommandFailure(
-                    f"{error}; an earlier attempt may take effect: see `quorate member list`",
-                    ExitStatus.OUTCOME_UNKNOWN,
-                ) from error
-            raise CommandFailure(with_advice(error), ExitStatus.NOT_EXECUTED) from error
-        except NoAnswerError:
-            self._may_have_ordered = self._is_unanswered = True
-            return False
-        if not isinstance(reply, ErrorReply):
-            self._may_have_ordered = True
-            return True
-        if conditions and reply.text.startswith(_STAMP_UNKNOWN):
-            return await self._send(name, arguments, ())
-        if reply.code in TEMPORARY_CODES:
-            return False
-        if self._is_unanswered:
-            raise CommandFailure(
-                f"{reply.text}; an earlier attempt got no answer, and may take effect: see "
-                "`quorate member list`",
-                ExitStatus.OUTCOME_UNKNOWN,
-            )
-        raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
 
     def _learn_servers(self, statuses: Sequence[NodeStatus]) -> None:
         for status in statuses:
@@ -297,15 +200,67 @@ class LeaderClient:
         """The timeout for one answer; it leaves time for another attempt."""
         return min(_ANSWER_TIMEOUT_S, self._remaining_s / 2)
 
+    # ------------------------------------------------------------------ as an `OrderChannel`
 
-def _unreachable_leader(route: _Route) -> str:
+    async def observe(self, order: Order, earlier: set[Receipt]) -> NodeStatus:
+        """Waits until there is a leader, and returns its status."""
+        complaint = self._unconfirmed(order) if may_take_effect(earlier) else ""
+        return await self.status(complaint=complaint)
+
+    async def pause_order(self, order: Order) -> None:
+        """Waits briefly before the next attempt, or raises `CommandFailure` if the time is up."""
+        await self.pause(self._unconfirmed(order), ExitStatus.OUTCOME_UNKNOWN)
+
+    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+        """Sends an order to the leader, and raises `CommandFailure` if it is refused for good."""
+        return await self._send(order, earlier, order_conditions(seen, order.member))
+
+    async def _send(
+        self, order: Order, earlier: set[Receipt], conditions: Sequence[str]
+    ) -> Receipt:
+        assert self._leader is not None, "its status was asked for before"
+        server, member = self._leader
+        encoded = [str(each).encode() for each in (order.command, *order.arguments, *conditions)]
+        command = command_to_member(member, *encoded)
+        try:
+            reply = await ask(
+                server, *command, timeout_s=self._answer_timeout_s, access=self._access
+            )
+        except AccessRefusedError as error:
+            if self._may_have_ordered:
+                raise CommandFailure(
+                    f"{error}; an earlier attempt may take effect: see `quorate member list`",
+                    ExitStatus.OUTCOME_UNKNOWN,
+                ) from error
+            raise CommandFailure(with_advice(error), ExitStatus.NOT_EXECUTED) from error
+        except NoAnswerError:
+            self._may_have_ordered = True
+            return Receipt.UNANSWERED
+        if not isinstance(reply, ErrorReply):
+            self._may_have_ordered = True
+            return Receipt.ACCEPTED
+        if conditions and reply.text.startswith(_STAMP_UNKNOWN):
+            return await self._send(order, earlier, ())
+        if reply.code in TEMPORARY_CODES:
+            return Receipt.DECLINED
+        if Receipt.UNANSWERED in earlier:
+            raise CommandFailure(
+                f"{reply.text}; an earlier attempt got no answer, and may take effect: see "
+                "`quorate member list`",
+                ExitStatus.OUTCOME_UNKNOWN,
+            )
+        raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
+
+    def _unconfirmed(self, order: Order) -> str:
+        return (
+            f"the change `{' '.join(map(str, order.arguments))}` was not confirmed within "
+            f"{self._timeout_s:g} s, but may still take effect: check with `{order.check_with}`"
+        )
+
+
+def _unreachable_leader(route: _LeaderRoute) -> str:
     return (
         f"node {route.member} leads, according to the node at {route.server}, but cannot be "
         "reached from this machine or through that node: run the command on a machine that "
         "reaches the leader"
     )
-
-
-def member_of(status: NodeStatus, node: int) -> MemberStatus | None:
-    """Returns the member with this id, or None."""
-    return next((member for member in status.members if member.id == node), None)

@@ -1,26 +1,26 @@
-"""The steps that add, remove and replace a member, for `quorate member` and `serve --rejoin`.
+"""Changes of members that take more than one order, or checks before it.
 
 They print nothing, and raise `CommandFailure`. Each can be repeated after an interruption.
 """
 
+import asyncio
 from collections.abc import Callable
 
-from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.leader_client import LeaderClient, member_of
-from quorate.admin.new_member import why_not_addable
-from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
-from quorate.protocol.addresses import check_advertised_address
-from quorate.protocol.status import MemberStatus, NodeStatus
-
-START_ADVICE = ": start the node there with `quorate serve --join`"
-_ONLY_DEFAULT = (
-    "A new node knows only the user `default`, with the password that it was started with: run "
-    "this command with that login"
+from quorate.admin.leader_client import LeaderClient
+from quorate.admin.orders import (
+    Watch,
+    addition,
+    carry_out,
+    member_of,
+    removal,
+    transfer_from,
+    transfer_to,
 )
+from quorate.protocol.status import NodeStatus
 
-Watch = Callable[[NodeStatus], None]
-"""Is called with each status of the leader while a node catches up."""
+_RESTART_GRACE_S = 3.0
+"""How long to wait for nodes that were just started."""
 
 
 async def rejoin_member(leader: LeaderClient, new: NodeStatus, *, force: bool, watch: Watch) -> str:
@@ -30,129 +30,94 @@ async def rejoin_member(leader: LeaderClient, new: NodeStatus, *, force: bool, w
         leader: the cluster's leader.
         new: the node, from `check_new_node`.
         force: whether to replace a member that is running.
-        watch: see `Watch`.
+        watch: called with each status of the leader while the node catches up.
     """
     former = member_of(await leader.status(), new.id)
     replaces = former is not None and former.data_id != new.data_id
     if former is not None and replaces:
         if not force:
             await _check_is_stopped(leader, new)
-        await remove_member(leader, former, force=False, new_data_id=new.data_id)
+        await carry_out(removal(former, new_data_id=new.data_id), leader)
     # The new member gets the old one's role. If an earlier attempt has removed the old member, its
     # role is not known, and the new one becomes a voter.
     learner = former is not None and not former.votes and not former.is_promoting
-    await add_member(leader, new, learner=learner, watch=watch)
+    await carry_out(addition(new, learner=learner), leader, watch)
     role = "learner" if learner else "voter"
     return f"node {new.id} is a {role}{' again' if replaces else ''}"
 
 
-async def add_member(
-    leader: LeaderClient, new: NodeStatus, *, learner: bool, watch: Watch
-) -> NodeStatus:
-    """Makes a node a member; returns the first status of the leader that shows it as one."""
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, new.id)
-        is_in = known is not None and known.data_id == new.data_id and (learner or known.votes)
-        return is_in and status.configuration_is_committed
-
-    arguments: list[str | int] = ["ADD", new.id, new.peer_address, new.client_address, new.data_id]
-    return await leader.order(arguments + (["LEARNER"] if learner else []), is_done, watch)
+async def remove_member(leader: LeaderClient, node: int, *, force: bool) -> None:
+    """Removes a member; with `force`, even if too few others can be reached for a majority."""
+    meant = member_of(await leader.status(), node)
+    if meant is None:
+        raise CommandFailure(
+            f"there is no member {node}: see `quorate member list`", ExitStatus.NOT_EXECUTED
+        )
+    if not force:
+        await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
+    await carry_out(removal(meant, force=force), leader)
 
 
-async def remove_member(
-    leader: LeaderClient, member: MemberStatus, *, force: bool, new_data_id: str = ""
-) -> None:
-    """Removes a member, but no later one with its number.
+async def transfer_leadership(leader: LeaderClient, node: int | None) -> NodeStatus:
+    """Makes a node the leader, or any other one if None; returns the new leader's status."""
+    before = await leader.status()
+    await _wait_for_restarts(leader, lambda status: _can_transfer(status, node))
+    if node is None:
+        return await carry_out(transfer_from(before.id), leader)
+    await _check_may_lead(leader, node)
+    return await carry_out(transfer_to(node), leader)
 
-    Args:
-        leader: the cluster's leader.
-        member: as the leader has described it.
-        force: whether to remove it even if the others have no majority that can be reached.
-        new_data_id: the data id of the node that replaces the member, if there is one. If it is a
-            member already, an earlier attempt has removed the old one.
+
+# --------------------------------------------------------------------- before an order
+
+
+async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatus], bool]) -> None:
+    """Gives nodes that were just started time to answer the leader.
+
+    If they do not, the leader refuses the order that follows, and says what is wrong.
     """
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, member.id)
-        if known is not None and member.data_id:
-            is_gone = known.data_id != member.data_id
-        else:  # a first member may report its data id meanwhile
-            is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
-        return is_gone and status.configuration_is_committed
-
-    arguments: list[str | int] = ["REMOVE", member.id]
-    await leader.order(arguments + (["FORCE"] if force else []), is_done, member=member)
+    now = asyncio.get_running_loop().time
+    deadline = now() + _RESTART_GRACE_S
+    while now() < deadline and not is_ready(await leader.status()):
+        await leader.pause(
+            "the other nodes do not answer the leader: run `quorate explain` to find out why"
+        )
 
 
-# --------------------------------------------------------------------- checks of a new node
+async def _check_may_lead(leader: LeaderClient, node: int) -> None:
+    """Refuses a quarantined node: each attempt would hold up writes for an election timeout."""
+    known = member_of(await leader.status(), node)
+    if known is None or not known.client_address:
+        return
+    status = await leader.status_of(known.client_address)
+    if status is not None and status.quarantine is not None:
+        raise CommandFailure(
+            f"node {node} is quarantined, so it cannot lead: run `quorate member heal {node}`",
+            ExitStatus.NOT_EXECUTED,
+        )
 
 
-async def check_new_node(
-    server: str, leader: LeaderClient, on_wait: Callable[[str], None]
-) -> NodeStatus:
-    """Returns the status of the node that is to become a member, once it has been checked.
+def _can_transfer(status: NodeStatus, node: int | None) -> bool:
+    """Whether the given voter, or any voter if None, is in touch with the leader.
 
-    `on_wait` is called once, with the reason, if the node does not answer soon.
+    Also true if there is no such voter: waiting would not help.
     """
-    new = await _wait_for_node(server, leader, on_wait)
-    # The leader is asked after the node, so it knows of any change that has made the node a member.
-    status = await leader.status()
-    if problem := why_not_addable(new, server, status):
-        raise CommandFailure(problem)
-    _check_addresses(new, status)
-    return new
+    others = [member for member in status.members if member.votes and member.id != status.id]
+    candidates = [member for member in others if node in {None, member.id}]
+    return not candidates or any(member.is_in_touch for member in candidates)
 
 
-async def _wait_for_node(
-    server: str, leader: LeaderClient, on_wait: Callable[[str], None]
-) -> NodeStatus:
-    """Waits until the node at this address answers; the user may still have to start it."""
-    complaint, has_told = "", False
-    while True:
-        try:
-            return await leader.read_status_of(server)
-        except AccessRefusedError as error:
-            raise CommandFailure(with_advice(error)) from error
-        except NoAnswerError as error:
-            is_late = isinstance(error.__cause__, TimeoutError)
-            if isinstance(error, UncheckedLoginError) and not is_late:
-                raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
-            # The last attempts have little time. If they time out, that says nothing new.
-            if not complaint or not is_late:
-                complaint = f"{error}{START_ADVICE}"
-        if not has_told and leader.has_waited:
-            on_wait(complaint)
-            has_told = True
-        await leader.pause(complaint)
-
-
-def _check_addresses(new: NodeStatus, status: NodeStatus) -> None:
-    """Refuses addresses that the leader would refuse.
-
-    `rejoin` has to know that before it removes the old member.
-    """
-    own = {new.client_address, new.peer_address}
-    for address in sorted(own):
-        try:
-            check_advertised_address(address)
-        except ValueError as error:
-            raise CommandFailure(f"node {new.id}: {error}", ExitStatus.NOT_EXECUTED) from error
-    for other in status.members:
-        shared = own & {other.client_address, other.peer_address}
-        if other.id != new.id and shared:
-            raise CommandFailure(
-                f"node {new.id} has the address {shared.pop()}, which belongs to member "
-                f"{other.id}: each node needs its own addresses",
-                ExitStatus.NOT_EXECUTED,
-            )
+def _has_majority_without(status: NodeStatus, node: int) -> bool:
+    others = [member for member in status.members if member.votes and member.id != node]
+    in_touch = [member for member in others if member.is_in_touch or member.id == status.id]
+    return len(in_touch) > len(others) // 2
 
 
 async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
     """Checks that the member that `new` is to replace is not running.
 
     The member is asked itself. It may be out of reach from here, so the leader's status counts too.
-    But the leader reports a member as in touch for a moment after its process has ended; so the
+    But the leader reports a member as in touch for a short time after its process has ended; so the
     member counts as running only if the leader hears from it again.
 
     Raises:

@@ -10,7 +10,7 @@ class ClusterExistsError(StartError):
 
 
 class HealingOrderedError(Exception):
-    """The server has ended, to begin again without data (`cli.healing`).
+    """The server has ended, to begin again without data (`server.healing`).
 
     Attributes:
         servers: the client addresses of the other members.

@@ -10,20 +10,27 @@ from typing import Any
 import click
 import msgspec
 
-from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.leader_client import LeaderClient, member_of
-from quorate.admin.member_steps import add_member, check_new_node, rejoin_member, remove_member
+from quorate.admin.healing import heal_member
+from quorate.admin.leader_client import LeaderClient
+from quorate.admin.member_steps import rejoin_member, remove_member, transfer_leadership
+from quorate.admin.new_member import check_new_node
+from quorate.admin.orders import (
+    LEVEL_RAISE,
+    Watch,
+    addition,
+    address_change,
+    carry_out,
+    member_of,
+    promotion,
+)
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.common.parameters import NodeNumber, Seconds, show_help_without_command
 from quorate.cli.common.progress_line import ProgressLine
-from quorate.cli.healing.steps import heal_member
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.status import MemberStatus, NodeStatus
 
-_RESTART_GRACE_S = 3.0
-"""How long to wait for nodes that were just started."""
 _HEADINGS = ("id", "role", "client", "peer", "lacks", "silent", "data id")
 
 _Command = Callable[..., Any]
@@ -143,7 +150,7 @@ async def add(leader: LeaderClient, *, server: str, learner: bool) -> str:
     """
     new = await check_new_node(server, leader, _show_waiting)
     with _shown_progress(new.id) as watch:
-        status = await add_member(leader, new, learner=learner, watch=watch)
+        status = await carry_out(addition(new, learner=learner), leader, watch)
     known = member_of(status, new.id)
     # A node that was a voter before stays one, even with --learner.
     return f"node {new.id} is a {'voter' if known is not None and known.votes else 'learner'}"
@@ -162,14 +169,7 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
 
     Stop the node afterwards. It can only come back with an empty data directory.
     """
-    meant = member_of(await leader.status(), node)
-    if meant is None:
-        raise CommandFailure(
-            f"there is no member {node}: see `quorate member list`", ExitStatus.NOT_EXECUTED
-        )
-    if not force:
-        await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
-    await remove_member(leader, meant, force=force)
+    await remove_member(leader, node, force=force)
     return f"node {node} is no longer a member: stop it if it is running"
 
 
@@ -178,14 +178,9 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
 @_leader_command
 async def promote(leader: LeaderClient, *, node: int) -> str:
     """Makes a learner a voter as soon as it has caught up."""
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, node)
-        return known is not None and known.votes and status.configuration_is_committed
-
-    meant = member_of(await leader.status(), node)
+    order = promotion(await leader.status(), node)
     with _shown_progress(node) as watch:
-        await leader.order(["PROMOTE", node], is_done, watch, member=meant)
+        await carry_out(order, leader, watch)
     return f"node {node} is a voter"
 
 
@@ -222,7 +217,7 @@ async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -
             node,
             force=force,
             learner=learner,
-            tell=functools.partial(click.echo, err=True),
+            report=functools.partial(click.echo, err=True),
             watch=watch,
         )
 
@@ -235,16 +230,7 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 
     Without an ID, the current leader chooses the node.
     """
-    before = (await leader.status()).id
-    await _wait_for_restarts(leader, lambda status: _can_transfer(status, node))
-    if node is not None:
-        await _check_may_lead(leader, node)
-
-    def is_done(status: NodeStatus) -> bool:
-        return status.id == node if node is not None else status.id != before
-
-    words: list[str | int] = ["TRANSFER"] if node is None else ["TRANSFER", node]
-    status = await leader.order(words, is_done)
+    status = await transfer_leadership(leader, node)
     return f"node {status.id} leads term {status.term}"
 
 
@@ -256,12 +242,12 @@ async def raise_level(leader: LeaderClient) -> str:
     All nodes need this release first. Nodes of earlier releases cannot come back afterwards. A
     level that is still a draft needs `quorate serve --preview-level` on all nodes.
     """
-    if _has_latest_level(before := await leader.status()):
+    if LEVEL_RAISE.is_done(before := await leader.status()):
         text = f"the cluster already has the latest level, {before.level}"
         if before.level < before.draft_level:
             text += f"; level {before.draft_level} is a draft, for nodes with --preview-level"
         return text
-    status = await leader.order(["RAISE"], _has_latest_level, command=b"QUORATE.LEVEL")
+    status = await carry_out(LEVEL_RAISE, leader)
     return f"the cluster has level {status.level}"
 
 
@@ -275,25 +261,11 @@ async def set_address(leader: LeaderClient, *, node: int, client: str, peer: str
 
     Start the node at the new addresses first, on the data directory that it had.
     """
-
-    def is_done(status: NodeStatus) -> bool:
-        known = member_of(status, node)
-        return (
-            known is not None
-            and (known.client_address, known.peer_address) == (client, peer)
-            and status.configuration_is_committed
-        )
-
-    meant = member_of(await leader.status(), node)
-    await leader.order(["ADDRESS", node, peer, client], is_done, member=meant)
+    await carry_out(address_change(await leader.status(), node, client=client, peer=peer), leader)
     return f"node {node} is at {client} for clients and at {peer} for the other nodes"
 
 
-# --------------------------------------------------------------------- steps
-
-
-def _has_latest_level(status: NodeStatus) -> bool:
-    return all(status.level >= (member.latest_level or 1) for member in status.members)
+# --------------------------------------------------------------------- progress
 
 
 def _show_waiting(complaint: str) -> None:
@@ -301,7 +273,7 @@ def _show_waiting(complaint: str) -> None:
 
 
 @contextlib.contextmanager
-def _shown_progress(node: int) -> Iterator[Callable[[NodeStatus], None]]:
+def _shown_progress(node: int) -> Iterator[Watch]:
     """Gives a function that shows on a terminal how much of the log a learner has."""
     line = ProgressLine()
 
@@ -312,45 +284,3 @@ def _shown_progress(node: int) -> Iterator[Callable[[NodeStatus], None]]:
 
     with contextlib.closing(line):
         yield show
-
-
-async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatus], bool]) -> None:
-    """Gives nodes that were just started time to answer the leader.
-
-    If they do not, the leader refuses the order that follows, and says what is wrong.
-    """
-    now = asyncio.get_running_loop().time
-    deadline = now() + _RESTART_GRACE_S
-    while now() < deadline and not is_ready(await leader.status()):
-        await leader.pause(
-            "the other nodes do not answer the leader: run `quorate explain` to find out why"
-        )
-
-
-async def _check_may_lead(leader: LeaderClient, node: int) -> None:
-    """Refuses a quarantined node: each attempt would hold up writes for an election timeout."""
-    known = member_of(await leader.status(), node)
-    if known is None or not known.client_address:
-        return
-    status = await leader.status_of(known.client_address)
-    if status is not None and status.quarantine is not None:
-        raise CommandFailure(
-            f"node {node} is quarantined, so it cannot lead: run `quorate member heal {node}`",
-            ExitStatus.NOT_EXECUTED,
-        )
-
-
-def _can_transfer(status: NodeStatus, node: int | None) -> bool:
-    """Whether the given voter, or any voter if None, is in touch with the leader.
-
-    Also true if there is no such voter: waiting would not help.
-    """
-    others = [member for member in status.members if member.votes and member.id != status.id]
-    candidates = [member for member in others if node in {None, member.id}]
-    return not candidates or any(member.is_in_touch for member in candidates)
-
-
-def _has_majority_without(status: NodeStatus, node: int) -> bool:
-    others = [member for member in status.members if member.votes and member.id != node]
-    in_touch = [member for member in others if member.is_in_touch or member.id == status.id]
-    return len(in_touch) > len(others) // 2

@@ -16,7 +16,6 @@ from click.core import ParameterSource
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import advice_of_node
 from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber
-from quorate.cli.healing.restart import run_healable
 from quorate.cli.serve.config_file import use_config_file
 from quorate.cli.serve.log_format import (
     IS_RUNNING,
@@ -43,6 +42,7 @@ from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.config import ServerConfig
 from quorate.server.errors import StartError
+from quorate.server.healing import run_healable
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.setup import make_threads_small

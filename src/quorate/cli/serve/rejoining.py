@@ -26,7 +26,8 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.member_steps import START_ADVICE, check_new_node, rejoin_member
+from quorate.admin.member_steps import rejoin_member
+from quorate.admin.new_member import START_ADVICE, check_new_node
 from quorate.client.connection.access import Access
 from quorate.runtime.tls_settings import CertificateError
 from quorate.server.config import ServerConfig

@@ -1,25 +1,30 @@
-"""The calls by which the page changes the leader and the members, and takes snapshots.
-
-The leader answers an order when it is in its log, where it may still be lost. So an order is
-repeated until this node sees its effect, each time with a new stamp (`node.cluster.orders`).
-"""
+"""The calls by which the web console changes the leader and the members, and takes snapshots."""
 
 import asyncio
-from collections.abc import Callable
 from http import HTTPStatus
 from typing import Annotated
 
 import msgspec
 
+from quorate.admin.errors import CommandFailure
 from quorate.admin.new_member import why_not_addable
+from quorate.admin.orders import (
+    Order,
+    Receipt,
+    addition,
+    carry_out,
+    member_of,
+    removal,
+    transfer_to,
+)
 from quorate.client.connection.ask import NoAnswerError, cluster_of, parse_status, read_status
 from quorate.node.cluster.orders import TEMPORARY_CODES, order_conditions
 from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.replies import ErrorReply
-from quorate.protocol.status import MemberStatus, NodeStatus
+from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
 from quorate.server.web.messages import HttpError, HttpResponse, text_response
-from quorate.server.web.node_client import Words, checked
+from quorate.server.web.node_client import Words, checked, http_error
 from quorate.server.web.visit import Visit
 
 ORDER_TIMEOUT_S = 30.0
@@ -48,7 +53,7 @@ async def transfer(visit: Visit) -> HttpResponse:
     """Makes a voter the leader."""
     node = visit.arguments(_Chosen).node
     await _check_may_order(visit, "TRANSFER")
-    await _order(visit, ("TRANSFER", node), lambda status: status.leader == node)
+    await _carry_out(visit, transfer_to(node))
     return text_response(f"node {node} leads")
 
 
@@ -57,7 +62,7 @@ async def remove(visit: Visit) -> HttpResponse:
     chosen = visit.arguments(_Removed)
     node = chosen.node
     await _check_may_order(visit, "REMOVE")
-    meant = next((member for member in visit.node.status().members if member.id == node), None)
+    meant = member_of(visit.node.status(), node)
     if meant is None:
         raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
     if chosen.data_id not in {"", meant.data_id}:
@@ -66,11 +71,7 @@ async def remove(visit: Visit) -> HttpResponse:
     if node == visit.store.identity.node:
         text = f"node {node} could not confirm its own removal: use the page of another node"
         raise HttpError(HTTPStatus.CONFLICT, text)
-
-    def is_gone(status: NodeStatus) -> bool:
-        return not any(m.id == node and meant.data_id in {"", m.data_id} for m in status.members)
-
-    await _order(visit, ("REMOVE", node), is_gone, meant)
+    await _carry_out(visit, removal(meant))
     return text_response(f"node {node} is no longer a member: stop it if it is running")
 
 
@@ -79,12 +80,7 @@ async def add(visit: Visit) -> HttpResponse:
     wanted = visit.arguments(_New)
     await _check_may_order(visit, "ADD")
     new = await _new_node(visit, wanted.address)
-    arguments = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
-    await _order(
-        visit,
-        (*arguments, "LEARNER") if wanted.learner else arguments,
-        lambda status: any(member.data_id == new.data_id for member in status.members),
-    )
+    await _carry_out(visit, addition(new, learner=wanted.learner, waits_for_vote=False))
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
     return text_response(f"node {new.id} is a member{vote}")
 
@@ -117,58 +113,70 @@ async def _check_may_order(visit: Visit, subcommand: str) -> None:
         checked(reply)
 
 
-async def _order(
-    visit: Visit,
-    arguments: Words,
-    is_done: Callable[[NodeStatus], bool],
-    member: MemberStatus | None = None,
-) -> None:
-    """Repeats a `QUORATE.MEMBER`, which may be about a member, until it has taken effect."""
-    now = asyncio.get_running_loop().time
-    deadline = now() + ORDER_TIMEOUT_S
-    accepted_at = None
-    complaint = "there is no leader"
-    while now() < deadline:
-        status = visit.node.status()
-        if is_done(status) and status.configuration_is_committed:
-            return
-        is_due = accepted_at is None or now() >= accepted_at + _REPEAT_AFTER_S
-        if status.leader is not None and is_due:
-            reply = await _send(visit, status, arguments, member)
-            if not isinstance(reply, ErrorReply):
-                accepted_at, complaint = now(), "the leader has accepted it"
-            elif reply.code in TEMPORARY_CODES or accepted_at is not None:
-                complaint = reply.text  # the cause may be an effect that this node has yet to see
-            else:
-                checked(reply)
+async def _carry_out(visit: Visit, order: Order) -> None:
+    try:
+        await carry_out(order, _OwnNodeChannel(visit))
+    except CommandFailure as error:
+        raise HttpError(HTTPStatus.CONFLICT, str(error)) from error
+
+
+class _OwnNodeChannel:
+    """Takes an order to the leader through this node, in the name of the console's user.
+
+    The effect is awaited in this node's status, because the console shows that status next.
+    """
+
+    def __init__(self, visit: Visit) -> None:
+        self._visit = visit
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + ORDER_TIMEOUT_S
+        self._repeat_at = self._now()
+        self._complaint = "there is no leader"
+
+    async def observe(self, _order: Order, _earlier: set[Receipt]) -> NodeStatus:
+        return self._visit.node.status()
+
+    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+        if seen.leader is None or self._now() < self._repeat_at:
+            return Receipt.DECLINED
+        reply = await self._ask_leader(order, seen)
+        if not isinstance(reply, ErrorReply):
+            self._repeat_at = self._now() + _REPEAT_AFTER_S  # this node sees the effect late
+            self._complaint = "the leader has accepted it"
+            return Receipt.ACCEPTED
+        # After an accepted copy, the cause may be an effect that this node has yet to see.
+        if reply.code not in TEMPORARY_CODES and Receipt.ACCEPTED not in earlier:
+            raise http_error(reply)
+        self._complaint = reply.text
+        return Receipt.DECLINED
+
+    async def pause_order(self, _order: Order) -> None:
         await asyncio.sleep(_POLL_S)
-    raise HttpError(
-        HTTPStatus.GATEWAY_TIMEOUT,
-        f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({complaint}). It may still "
-        "take effect: look at the members",
-    )
+        if self._now() >= self._deadline:
+            raise HttpError(
+                HTTPStatus.GATEWAY_TIMEOUT,
+                f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({self._complaint}). "
+                "It may still take effect: look at the members",
+            )
 
-
-async def _send(
-    visit: Visit, own: NodeStatus, arguments: Words, member: MemberStatus | None
-) -> object:
-    """Sends an order to the leader that this node knows, and returns the reply."""
-    assert own.leader is not None
-    leader = own
-    route: Words = ()
-    if own.leader != own.id:
-        route = ("QUORATE.ASK", own.leader)
-        (reply,) = await visit.client.pipeline((*route, "QUORATE.STATUS"))
-        if isinstance(reply, ErrorReply):
-            return reply
-        answer = parse_status(reply) if isinstance(reply, bytes) else None
-        is_ours = answer is not None and cluster_of(answer).matches(cluster_of(own))
-        if answer is None or not is_ours or answer.role != "leader":
-            return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
-        leader = answer
-    order = (*route, "QUORATE.MEMBER", *arguments, *order_conditions(leader, member))
-    (reply,) = await visit.client.pipeline(order)
-    return reply
+    async def _ask_leader(self, order: Order, own: NodeStatus) -> object:
+        """Sends an order with the stamp of the leader that this node knows; returns the reply."""
+        assert own.leader is not None
+        client, leader = self._visit.client, own
+        route: Words = ()
+        if own.leader != own.id:
+            route = ("QUORATE.ASK", own.leader)
+            (reply,) = await client.pipeline((*route, "QUORATE.STATUS"))
+            if isinstance(reply, ErrorReply):
+                return reply
+            answer = parse_status(reply) if isinstance(reply, bytes) else None
+            is_ours = answer is not None and cluster_of(answer).matches(cluster_of(own))
+            if answer is None or not is_ours or answer.role != "leader":
+                return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
+            leader = answer
+        conditions = order_conditions(leader, order.member)
+        (reply,) = await client.pipeline((*route, order.command, *order.arguments, *conditions))
+        return reply
 
 
 async def _new_node(visit: Visit, text: str) -> NodeStatus:

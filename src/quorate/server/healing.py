@@ -1,16 +1,29 @@
-"""Moves the files of a data directory into a folder in it, and makes it that of a joining node.
+"""A node's part in `quorate member heal`: it begins again without data, as a joining node.
+
+The server starts again in the same process, so healing needs no supervisor and no login. Before
+that, the files of the data directory are moved into a folder in it.
 
 The folder has a name of its own until all is done, so the next start completes the work after a
 crash. The quarantine's mark is moved last: as long as it is there, the other files are old ones.
 """
 
+import gc
+import logging
 import secrets
+import signal
+import sys
+from collections.abc import Callable
 from itertools import count
 from pathlib import Path
+
+import msgspec
 
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.protocol.comparison_status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.server.config import ServerConfig
+from quorate.server.errors import HealingOrderedError
+from quorate.server.process.environment import ServerEnvironment
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.quarantine import FILE_NAME as MARK_NAME
@@ -19,6 +32,39 @@ from quorate.storage.users_file import FILE_NAME as USERS_NAME
 from quorate.storage.wal import WriteAheadLog
 
 _UNFINISHED = "old.moving"
+
+
+log = logging.getLogger("quorate")
+
+
+def run_healable(
+    run: Callable[[ServerConfig, ServerEnvironment], None],
+    config: ServerConfig,
+    environment: ServerEnvironment,
+) -> None:
+    """Calls `run`, and again without the old data after each order to heal the node."""
+    if is_unfinished(config.data_dir):
+        _open_and_set_aside(config, environment)
+    while True:
+        try:
+            run(config, environment)
+        except HealingOrderedError as order:
+            servers = order.servers
+        else:
+            return
+        # The server's handler is gone, and process 1 of a container has no default one.
+        signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit())
+        _open_and_set_aside(config, environment)
+        gc.unfreeze()  # the memory may not hold the data twice
+        gc.collect()
+        settings = msgspec.structs.replace(config.settings, resets_admin=False)
+        config = msgspec.structs.replace(config, join=servers, settings=settings)
+
+
+def _open_and_set_aside(config: ServerConfig, environment: ServerEnvironment) -> None:
+    with environment.open_disk(config.data_dir, create=False) as disk:
+        kept = set_aside(disk, segment_size=config.segment_size)
+    log.warning("node %d begins again without data; its old files are in %s", config.node, kept)
 
 
 def is_unfinished(data_dir: str) -> bool:

@@ -1,10 +1,26 @@
-"""What the command does as a client. The steps print nothing, and raise `CommandFailure`."""
+"""`quorate member heal`: a node that differs from the others gets their data in place of its own.
+
+1. The command removes the member. When that is committed, the other voters have every
+   committed entry, so the node's log and vote are no longer needed.
+2. It orders the node to begin again. The node ends its server, moves its files into a folder,
+   and starts in the same process as with `--join` (`server.healing`).
+3. The command adds the node as `quorate member rejoin` does.
+
+The state of cluster and node reports which step is next, so the command can be repeated.
+"""
 
 from collections.abc import Callable
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.leader_client import LeaderClient, member_of
-from quorate.admin.member_steps import Watch, add_member, check_new_node, remove_member
+from quorate.admin.leader_client import LeaderClient
+from quorate.admin.new_member import check_new_node
+from quorate.admin.orders import (
+    Watch,
+    addition,
+    carry_out,
+    member_of,
+    removal,
+)
 from quorate.node.serving.state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
@@ -17,7 +33,7 @@ async def heal_member(
     *,
     force: bool,
     learner: bool,
-    tell: Callable[[str], None],
+    report: Callable[[str], None],
     watch: Watch,
 ) -> str:
     """Heals a node; returns a line that says what it is now.
@@ -27,8 +43,8 @@ async def heal_member(
         node: its number. If it is no member, it is looked for among the given servers.
         force: whether to heal it although it is not quarantined.
         learner: whether it was a learner, if an earlier attempt has removed it.
-        tell: gets a line for the operator.
-        watch: see `Watch`.
+        report: gets a line for the operator.
+        watch: called with each status of the leader while the node catches up.
     """
     cluster = await leader.status()
     server, found = await _find(leader, node, cluster)
@@ -47,11 +63,11 @@ async def heal_member(
             await _wait_for_others(leader, node)
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
             role = " --learner" if is_learner else ""
-            tell(f"if this is interrupted, repeat it with --servers {again}{role}")
-            await remove_member(leader, member, force=False)
+            report(f"if this is interrupted, repeat it with --servers {again}{role}")
+            await carry_out(removal(member), leader)
         await _order_new_start(leader, server, found)
-    new = await check_new_node(server, leader, lambda complaint: tell(f"waiting: {complaint}"))
-    await add_member(leader, new, learner=is_learner, watch=watch)
+    new = await check_new_node(server, leader, lambda complaint: report(f"waiting: {complaint}"))
+    await carry_out(addition(new, learner=is_learner), leader, watch)
     await _wait_until_serving(leader, server, node)
     return (
         f"node {node} is a {'learner' if is_learner else 'voter'} again, with the data of the "

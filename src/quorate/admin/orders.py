@@ -1,0 +1,177 @@
+"""An operator's orders to the leader, and the loop that repeats one until it has taken effect.
+
+The leader answers an order as soon as the order is in its log, and the order may be lost if that
+leader fails. So an order is repeated until a status shows the result. Each copy has the stamp of
+the status that it was decided on, so one that arrives late does nothing (`node.cluster.orders`).
+
+The command line and the web console differ only in how they reach the leader: their `OrderChannel`.
+"""
+
+import enum
+from collections.abc import Callable
+from typing import Protocol
+
+import msgspec
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.protocol.status import MemberStatus, NodeStatus
+
+Watch = Callable[[NodeStatus], None]
+"""Is called with each status while an order is under way."""
+
+
+class Order(msgspec.Struct, frozen=True):
+    """A command for the leader, and how to recognize its effect.
+
+    Attributes:
+        arguments: of the command, without the stamp.
+        is_done: whether a status shows the effect.
+        member: the member that the order is about. A later member with that number is left alone.
+        command: the name of the command.
+        check_with: what shows the effect to the operator, in case the order is not confirmed.
+    """
+
+    arguments: tuple[str | int, ...]
+    is_done: Callable[[NodeStatus], bool]
+    member: MemberStatus | None = None
+    command: str = "QUORATE.MEMBER"
+    check_with: str = "quorate member list"
+
+
+class Receipt(enum.Enum):
+    """What became of one copy of an order."""
+
+    ACCEPTED = enum.auto()
+    DECLINED = enum.auto()
+    """It was not executed, but a later copy may be."""
+    UNANSWERED = enum.auto()
+
+
+class OrderChannel(Protocol):
+    """A way to the leader, with a time limit. Each method raises an error to end the attempts.
+
+    `earlier` has the receipts of the copies that were sent so far.
+    """
+
+    async def observe(self, order: Order, earlier: set[Receipt], /) -> NodeStatus:
+        """Returns a status that would show the effect."""
+
+    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus, /) -> Receipt:
+        """Sends one copy, which was decided on the status `seen`."""
+
+    async def pause_order(self, order: Order, /) -> None:
+        """Waits before the next attempt."""
+
+
+def may_take_effect(earlier: set[Receipt]) -> bool:
+    """Whether a copy that was sent may still be executed."""
+    return bool(earlier - {Receipt.DECLINED})
+
+
+async def carry_out(order: Order, channel: OrderChannel, watch: Watch | None = None) -> NodeStatus:
+    """Repeats an order until it has taken effect; returns the first status that shows the effect.
+
+    Raises:
+        CommandFailure: the member that the order is about was replaced meanwhile.
+    """
+    earlier: set[Receipt] = set()
+    while True:
+        status = await channel.observe(order, earlier)
+        if watch is not None:
+            watch(status)
+        if order.is_done(status):
+            return status
+        meant = order.member
+        present = None if meant is None else member_of(status, meant.id)
+        if meant is not None and present is not None and present.data_id != meant.data_id:
+            if not meant.data_id and not may_take_effect(earlier):
+                # A first member has reported its data id.
+                order = msgspec.structs.replace(order, member=present)
+            elif status.configuration_is_committed:
+                raise CommandFailure(
+                    f"member {meant.id} has another data directory than when this command "
+                    "began, and is left as it is: check with `quorate member list`",
+                    ExitStatus.OUTCOME_UNKNOWN,
+                )
+        # If no change is in progress, an order that was accepted was lost with its leader.
+        elif Receipt.ACCEPTED not in earlier or status.configuration_is_committed:
+            earlier.add(await channel.send(order, earlier, status))
+        await channel.pause_order(order)
+
+
+def member_of(status: NodeStatus, node: int) -> MemberStatus | None:
+    """Returns the member with this id, or None."""
+    return next((member for member in status.members if member.id == node), None)
+
+
+# --------------------------------------------------------------------- the orders
+
+
+def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> Order:
+    """Makes a node a member: a learner, or a voter as soon as it has caught up."""
+    needs_vote = waits_for_vote and not learner
+    arguments = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
+    return Order(
+        (*arguments, "LEARNER") if learner else arguments,
+        _shows(new.id, lambda m: m.data_id == new.data_id and (m.votes or not needs_vote)),
+    )
+
+
+def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> Order:
+    """Removes a member, but no later one with its number.
+
+    Args:
+        member: as a status has described it.
+        force: whether to remove it even if the others have no majority that can be reached.
+        new_data_id: the data id of the node that replaces the member, if there is one. If it is a
+            member already, an earlier attempt has removed the old one.
+    """
+
+    def is_done(status: NodeStatus) -> bool:
+        known = member_of(status, member.id)
+        if known is not None and member.data_id:
+            is_gone = known.data_id != member.data_id
+        else:  # a first member may report its data id meanwhile
+            is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
+        return is_gone and status.configuration_is_committed
+
+    return Order(("REMOVE", member.id, *(("FORCE",) if force else ())), is_done, member)
+
+
+def promotion(before: NodeStatus, node: int) -> Order:
+    """Makes a learner a voter as soon as it has caught up."""
+    return Order(("PROMOTE", node), _shows(node, lambda m: m.votes), member_of(before, node))
+
+
+def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> Order:
+    """Gives a member new addresses."""
+    is_done = _shows(node, lambda m: (m.client_address, m.peer_address) == (client, peer))
+    return Order(("ADDRESS", node, peer, client), is_done, member_of(before, node))
+
+
+def transfer_to(node: int) -> Order:
+    """Makes a voter the leader."""
+    return Order(("TRANSFER", node), lambda status: status.leader == node)
+
+
+def transfer_from(leader: int) -> Order:
+    """Lets the leader choose its successor."""
+    return Order(("TRANSFER",), lambda status: status.leader not in {None, leader})
+
+
+def _has_latest_level(status: NodeStatus) -> bool:
+    return all(status.level >= (member.latest_level or 1) for member in status.members)
+
+
+LEVEL_RAISE = Order(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
+"""Raises the feature level to the latest one that all members know."""
+
+
+def _shows(node: int, is_changed: Callable[[MemberStatus], bool]) -> Callable[[NodeStatus], bool]:
+    """Returns a test for a committed change of one member."""
+
+    def is_done(status: NodeStatus) -> bool:
+        known = member_of(status, node)
+        return known is not None and is_changed(known) and status.configuration_is_committed
+
+    return is_done
