@@ -9,7 +9,7 @@ from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, Unc
 from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.status import NodeStatus
 
-_START_ADVICE = ": start the node there with `quorate serve --join`"
+START_ADVICE = ": start the node there with `quorate serve --join`"
 _ONLY_DEFAULT = (
     "A new node knows only the user `default`, with the password that it was started with: run "
     "this command with that login"
@@ -75,7 +75,7 @@ async def _wait_for_node(
                 raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
             # The last attempts have little time. If they time out, that says nothing new.
             if not complaint or not is_late:
-                complaint = f"{error}{_START_ADVICE}"
+                complaint = f"{error}{START_ADVICE}"
         if not has_told and leader.has_waited:
             on_wait(complaint)
             has_told = True
