@@ -1,7 +1,7 @@
 """The clients' connections of one node: bytes in, replies out, in the order of each connection.
 
 The driver and the node see only the gateway. It connects the parts, and calls them in order in each
-turn. A request passes the `Dispatcher`, then `PendingRequests` if it needs other servers, and its
+turn. A request passes the `Dispatcher`, then `PendingRequests` if it needs other nodes, and its
 reply leaves through the `Responder`.
 """
 
@@ -298,7 +298,7 @@ class Gateway:
     # ------------------------------------------------------------------ requests
 
     def client_data(self, connection_id: int, data: bytes, now: int) -> bool:
-        """Takes in a client's bytes; returns `is_congested`."""
+        """Handles a client's bytes; returns `is_congested`."""
         connection = self._connections.get(connection_id)
         if connection is None or connection.closing or connection.final_reply is not None:
             return self.is_congested(connection_id)
@@ -324,19 +324,19 @@ class Gateway:
         return 0 if connection is None else connection.parser.missing_bytes
 
     def add_request(self, connection_id: int, request: Request, *, size: int, now: int) -> None:
-        """Takes in a request of a client in this process, which takes up `size` bytes."""
+        """Handles a request of a client in this process, which takes up `size` bytes."""
         connection = self._connections[connection_id]
         self._pending.begin_chunk()
         self._pending.add(connection, request, size=size, now=now)
 
     def write_first(self, command: bytes, now: int) -> ReplySlot:
-        """Takes in a write of the node itself, ahead of the writes that wait to be submitted."""
+        """Handles a write of the node itself, ahead of the writes that wait to be submitted."""
         return self._pending.add_first(command, now)
 
     # ------------------------------------------------------------------ the driver's turn
 
     def begin_turn(self) -> None:
-        """Notes that all replies given out are sent, except those told by `client_unsent`."""
+        """Notes that all replies given out are sent, except those reported by `client_unsent`."""
         self._memory.begin_turn()
         self._commands.begin_turn()
         self._reads.begin_turn()
@@ -354,7 +354,7 @@ class Gateway:
             ready.answered, answers.slots = answers.slots, []
 
     def take_reports(self, reports: list[Report], now: int) -> None:
-        """Takes in the reports of the replica, over several turns if replies are large."""
+        """Handles the reports of the replica, over several turns if replies are large."""
         self._reports.extend(reports)
         self._reported_at = now
         if not self._reporter.is_paused:
@@ -369,7 +369,7 @@ class Gateway:
         self._reporter.cancel()
 
     def take_report(self, report: Report, now: int) -> None:
-        """Takes in what became of an operation or a read."""
+        """Handles what became of an operation or a read."""
         if report.ticket in self._user_reads.waiting:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
@@ -381,11 +381,11 @@ class Gateway:
         self._pending.slow_writes.add_run(event.cost_key, event.steps)
 
     def relay_answered(self, ticket: int, reply: Reply) -> None:
-        """Takes in another member's reply to a command of `GatewayReady.questions`."""
+        """Handles another member's reply to a command of `GatewayReady.relays`."""
         self._pending.relay_answered(ticket, reply)
 
     def backup_job_done(self, result: BackupResult) -> None:
-        """Takes in the result of one of `GatewayReady.backup_jobs`."""
+        """Handles the result of one of `GatewayReady.backup_jobs`."""
         self._backups.take_result(result)
 
     def advance(
@@ -458,11 +458,11 @@ class Gateway:
 
     @property
     def has_answers(self) -> bool:
-        """Whether something can be done for a client without waiting for other servers."""
+        """Whether something can be done for a client without waiting for other nodes."""
         return bool(self._active)
 
     def _follow_users(self, ready: GatewayReady, now: int, *, can_submit: bool) -> None:
-        """Takes in changes of the users, and ends the connections that have lost their login."""
+        """Handles changes of the users, and ends the connections that have lost their login."""
         known = self._known
         changed = known.refresh(self._replica.state.last_applied)
         if changed is not None:
@@ -499,10 +499,10 @@ class Gateway:
                 self.close_connection(connection_id, now)
 
     def _relay_commands(self, ready: GatewayReady) -> None:
-        for ticket, question in self._pending.take_relays():
-            address = self._commands.client_address(question.member)
+        for ticket, relayed in self._pending.take_relays():
+            address = self._commands.client_address(relayed.member)
             if address is None:
-                no_member = ErrorReply("ERR", f"there is no member {question.member}")
+                no_member = ErrorReply("ERR", f"there is no member {relayed.member}")
                 self.relay_answered(ticket, no_member)
             else:
-                ready.questions.append((ticket, address, question))
+                ready.relays.append((ticket, address, relayed))

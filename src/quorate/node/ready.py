@@ -14,13 +14,13 @@ class GatewayReady(msgspec.Struct):
     """What the driver has to do for clients; each list is in order.
 
     Attributes:
-        replies: to send: (connection id, bytes).
+        replies: to send, with pushes among them: (connection id, bytes).
         closing: connections to close when their replies are sent.
         broken: connections to close when their replies are sent, although the client may still be
             sending, because it has broken the protocol.
         evicted: connections to close at once. The node has forgotten them.
-        killed: the same for those that another client has ended.
-        questions: commands to pass on to other members: (ticket, client address, question). Each
+        killed: connections to close at once for another reason, such as `CLIENT KILL`.
+        relays: commands to pass on to other members: (ticket, client address, command). Each
             needs `relay_answered`.
         backup_jobs: work on the files of a backup. Each needs `backup_job_done`.
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
@@ -34,7 +34,7 @@ class GatewayReady(msgspec.Struct):
     broken: list[int] = msgspec.field(default_factory=list)
     evicted: list[int] = msgspec.field(default_factory=list)
     killed: list[int] = msgspec.field(default_factory=list)
-    questions: list[tuple[int, str, RelayedCommand]] = msgspec.field(default_factory=list)
+    relays: list[tuple[int, str, RelayedCommand]] = msgspec.field(default_factory=list)
     backup_jobs: tuple[BackupJob, ...] = ()
     sleep_us: int = 0
     audit: tuple[str, ...] = ()
@@ -43,7 +43,7 @@ class GatewayReady(msgspec.Struct):
 
 
 class NodeReady(msgspec.Struct, frozen=True):
-    """What the driver has to do, for other servers and the disk, and for clients.
+    """What the driver has to do, for other nodes and the disk, and for clients.
 
     A `quarantine` has just begun, and has to be saved for the next start.
     """

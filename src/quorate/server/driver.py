@@ -11,15 +11,12 @@ import contextlib
 from collections.abc import Callable
 from typing import Protocol
 
-from quorate.client.connection.access import Access
-from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupResult
-from quorate.node.connections.requests import RelayedCommand
 from quorate.node.node import Node
 from quorate.protocol.comparison_status import Quarantine
-from quorate.protocol.replies import ErrorReply
+from quorate.protocol.replies import Reply
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
@@ -29,36 +26,34 @@ from quorate.server.batcher import Batcher
 from quorate.server.disk.backup_worker import BackupWorker
 from quorate.server.ports.clients import Clients
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.relay_client import RelayClient
 from quorate.server.process.leadership_log import LeadershipLog
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
-from quorate.wire.resp_client import ReceivedReply
 
 HAND_OVER_AFTER_S = 0.25
 """When a leader that is stopping hands its leadership over, even if clients still wait."""
 CLIENT_CLOSE_GRACE_S = 0.25
-"""How long a stopping server waits for clients to close their connections after the last reply.
+"""How long a stopping node waits for clients to close their connections after the last reply.
 
 Idle clients may not notice the end of the connection.
 """
-PASS_ON_TIMEOUT_S = 2.0
-"""How long another member has to answer a command that was passed on to it."""
 
 
 class Peers(Protocol):
-    """The links to the other servers, as the driver sees them."""
+    """The links to the other nodes, as the driver sees them."""
 
     def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
         """Sends messages, or drops them if there is no link."""
 
     def members_changed(self, membership: Membership) -> None:
-        """Takes in the members of the cluster after a change."""
+        """Handles the members of the cluster after a change."""
 
     def level_raised(self, level: int) -> None:
-        """Takes in the level of the cluster after a change."""
+        """Handles the level of the cluster after a change."""
 
     def log_begun(self) -> None:
-        """Takes in that the node has its first entry or snapshot."""
+        """Handles the first entry or snapshot of the node."""
 
 
 class Log(Protocol):
@@ -73,7 +68,7 @@ class Log(Protocol):
 
 
 class SnapshotKeeper(Protocol):
-    """Reads and writes snapshots on the disk. The driver is told how each call ended."""
+    """Reads and writes snapshots on the disk. Each call reports its end to the driver."""
 
     def write(self, part: SnapshotPart) -> None:
         """Writes a part of a snapshot: `Driver.part_written` or `part_failed` follows."""
@@ -94,7 +89,7 @@ class Driver:
     Args:
         node: the node.
         loop: the event loop that everything here runs on.
-        peers: the links to other servers.
+        peers: the links to other nodes.
         log: the durable log.
         snapshots: on the disk.
         backups: reads their files; `stop` closes it. None if the node has no port for clients.
@@ -134,7 +129,7 @@ class Driver:
         self._save_quarantine = save_quarantine
         self._on_healing = on_healing
         self._serving = node.overview.serving
-        self._tls = tls
+        self._relay = RelayClient(tls, self._relay_answered)
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
         self._clients = Clients(
@@ -148,12 +143,11 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_us = 0
         self._stopped = False
-        self._asking: set[asyncio.Task[None]] = set()
         self._awaited: tuple[Callable[[], bool], asyncio.Future[None]] | None = None
 
     @property
     def clients(self) -> Clients:
-        """The clients of this server."""
+        """The clients of this node."""
         return self._clients
 
     def start(self) -> None:
@@ -164,8 +158,7 @@ class Driver:
         """Ignores everything that arrives from now on."""
         self._stopped = True
         self._node.stop()
-        for asking in self._asking:
-            asking.cancel()
+        self._relay.close()
         if self._timer is not None:
             self._timer.cancel()
         if self._backups is not None:
@@ -191,13 +184,13 @@ class Driver:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLIENT_CLOSE_GRACE_S):
                 await self._until(lambda: clients.are_gone)
-        await self._hand_over()  # this server may have been elected meanwhile
+        await self._hand_over()  # this node may have been elected meanwhile
 
     def _has_answered(self) -> bool:
         return self._node.gateway.is_idle and self._clients.have_all_answers
 
     async def _hand_over(self) -> None:
-        """Hands leadership over, as long as this server leads and another one could."""
+        """Hands leadership over, as long as this node leads and another one could."""
         raft = self._node.raft
         while raft.is_transferring or self._node.transfer_leadership(monotonic_us()):
             await self._until(lambda: not raft.is_transferring)
@@ -212,7 +205,7 @@ class Driver:
     # ------------------------------------------------------------------ peers and disk
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Takes in messages of another server."""
+        """Handles messages of another node."""
         if self._stopped:
             return
         now, needs_turn = monotonic_us(), False
@@ -222,48 +215,48 @@ class Driver:
             self._schedule_turn()
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
-        """Notes that a connection with another server, in either direction, was made or lost."""
+        """Notes that a connection with another node, in either direction, was made or lost."""
         if not self._stopped:
             self._replica.link_changed(peer, up=up, now=monotonic_us())
             self._schedule_turn()
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        """Notes that a large message to another server is on its way, or was delivered."""
+        """Notes that a large message to another node is on its way, or was delivered."""
         if not self._stopped:
             self._replica.link_carries(peer, is_carrying=is_carrying, now=monotonic_us())
 
     def sign_of_life(self, peer: NodeId) -> None:
-        """Notes that a part of a large message came from another server, or was received there."""
+        """Notes that a part of a large message came from another node, or was received there."""
         if not self._stopped:
             self._replica.sign_of_life(peer, monotonic_us())
 
     def link_made(self, peer: NodeId) -> None:
-        """Notes a connection over which messages to another server go."""
+        """Notes a connection over which messages to another node go."""
         self._node.overview.link_made(peer)
 
-    def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
+    def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
         """Notes why there is no such connection."""
-        self._node.overview.link_failed(peer, trouble, is_refused=is_refused)
+        self._node.overview.link_failed(peer, failure, is_refused=is_refused)
 
     def peer_announced(self, hello: Hello) -> None:
-        """Notes what another server has just said of itself."""
+        """Notes what another node has just said of itself."""
         if not self._stopped:
             self._node.peer_announced(hello, wall_clock_ms(), monotonic_us())
 
     def peer_identified(self, peer: NodeId, data_id: str) -> None:
-        """Notes the data directory of another server that was accepted."""
+        """Notes the data directory of another node that was accepted."""
         if not self._stopped:
             self._node.members.identified(peer, data_id)
             self._schedule_turn()
 
     def removed(self) -> None:
-        """Notes that this server was removed from the cluster."""
+        """Notes that this node was removed from the cluster."""
         if not self._stopped:
             self._node.removed()
             self._schedule_turn()
 
     def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
-        """Returns what another server has acknowledged to this one, if this one leads."""
+        """Returns what another node has acknowledged to this one, if this one leads."""
         return self._node.raft.acknowledged_by(peer)
 
     def written(self, number: int) -> None:
@@ -330,7 +323,7 @@ class Driver:
         self._schedule_check()
 
     def _schedule_check(self) -> None:
-        """Checks whether a turn is due, after everything that has arrived is taken in."""
+        """Checks whether a turn is due, after everything that has arrived is handled."""
         if not self._is_check_scheduled:
             self._is_check_scheduled = True
             self._loop.call_soon(self._run_turn_if_due)
@@ -373,10 +366,8 @@ class Driver:
             if ready.clients.users is not None and self._save_users is not None:
                 self._save_users(ready.clients.users)
             clients.carry_out(ready.clients)
-            for ticket, server, question in ready.clients.questions:
-                asking = self._loop.create_task(self._pass_on(ticket, server, question))
-                self._asking.add(asking)
-                asking.add_done_callback(self._asking.discard)
+            for ticket, address, command in ready.clients.relays:
+                self._relay.send(ticket, address, command)
             for job in ready.clients.backup_jobs:
                 assert self._backups is not None, "a node with clients has a worker for backups"
                 self._backups.do(job, self._backup_job_done)
@@ -402,15 +393,7 @@ class Driver:
             if not future.done():
                 future.set_result(None)
 
-    async def _pass_on(self, ticket: int, server: str, question: RelayedCommand) -> None:
-        """Lets another member answer a client's command."""
-        reply: ReceivedReply
-        username, password = question.login or (None, None)
-        access = Access(username, password, None if self._tls is None else self._tls.as_client())
-        try:
-            reply = await ask(server, *question.command, timeout_s=PASS_ON_TIMEOUT_S, access=access)
-        except NoAnswerError as error:
-            reply = ErrorReply("TRYAGAIN", str(error))
+    def _relay_answered(self, ticket: int, reply: Reply) -> None:
         self._node.gateway.relay_answered(ticket, reply)
         self._schedule_turn()
 

@@ -29,7 +29,7 @@ IDLE_BYTES = 8 * KIB
 """The limit for an idle connection in a node, without what the kernel needs for it."""
 FLOOD_BYTES = 384 * MIB
 """The limit for a node's growth in a flood: a log of 64 MiB, which takes twice that in memory,
-`node_pending_bytes`, `MAX_UNTAKEN_BYTES`, and what allocators keep."""
+`node_pending_bytes`, `MAX_UNPROCESSED_BYTES`, and what allocators keep."""
 RECOVERY_S = 6
 """Commands that were read before the flood ended are done or timed out after two timeouts."""
 LATE_S = 1.5

@@ -8,7 +8,7 @@ import tracemalloc
 import pytest
 
 from quorate.node.limits import NodeLimits
-from quorate.server.ports.clients import MAX_UNTAKEN_BYTES, READ_BYTES, SLICE_BYTES
+from quorate.server.ports.clients import MAX_UNPROCESSED_BYTES, READ_BYTES, SLICE_BYTES
 from quorate.wire.resp_client import encode_command
 
 MIB = 1024 * 1024
@@ -169,7 +169,7 @@ async def test_unprocessed_input_is_bounded(new_server, traced):
             await until_idle(server)
         # Each client also has the requests of one slice, which take about seven times its size.
         parsed = len(clients) * 10 * SLICE_BYTES
-        assert MAX_UNTAKEN_BYTES < traced() - before < MAX_UNTAKEN_BYTES + parsed
+        assert MAX_UNPROCESSED_BYTES < traced() - before < MAX_UNPROCESSED_BYTES + parsed
         # Other clients are still served, and a long command comes in small pieces.
         reader, writer = await server.connect()
         writer.write(encode_command("SET", "k", b"v" * (MIB - 1)))

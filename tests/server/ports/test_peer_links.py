@@ -50,7 +50,7 @@ class Peer:
         self.changes: asyncio.Queue[tuple[NodeId, bool]] = asyncio.Queue()
         self.carrying: asyncio.Queue[tuple[NodeId, bool]] = asyncio.Queue()
         self.signs_of_life: Counter[NodeId] = Counter()
-        self.troubles: dict[NodeId, str] = {}
+        self.failures: dict[NodeId, str] = {}
         self.has_failed = asyncio.Event()
         self.is_refused = asyncio.Event()
         self.identified: dict[NodeId, str] = {}
@@ -114,10 +114,10 @@ class Peer:
         return None
 
     def link_made(self, peer):
-        self.troubles.pop(peer, None)
+        self.failures.pop(peer, None)
 
-    def link_failed(self, peer, trouble, *, is_refused):
-        self.troubles[peer] = trouble
+    def link_failed(self, peer, failure, *, is_refused):
+        self.failures[peer] = failure
         (self.is_refused if is_refused else self.has_failed).set()
 
     def peer_announced(self, hello):
@@ -221,7 +221,7 @@ async def test_connections_may_lead_elsewhere(members):
     async with running(two, one):
         await two.await_change(ONE, up=True)
         await one.has_failed.wait()
-        assert one.troubles[TWO].startswith(f"{two.address}: ")
+        assert one.failures[TWO].startswith(f"{two.address}: ")
 
 
 async def test_messages_without_a_link_are_dropped(members):
@@ -306,8 +306,8 @@ async def test_a_refusal_is_reported_to_both(members):
         async with running(two):
             await one.is_refused.wait()
             await two.is_refused.wait()
-            assert "refused: node 2 has lost its data" in one.troubles[TWO]
-            assert "refuses this server: node 2 has lost its data" in two.troubles[ONE]
+            assert "refused: node 2 has lost its data" in one.failures[TWO]
+            assert "refuses this server: node 2 has lost its data" in two.failures[ONE]
 
 
 async def test_a_non_member_has_links_while_it_runs(members):
@@ -319,7 +319,7 @@ async def test_a_non_member_has_links_while_it_runs(members):
             assert await other.messages.get() == (ONE, vote(1))
         await one.await_change(THREE, up=False)
         await until(lambda: "peer-3" not in {task.get_name() for task in asyncio.all_tasks()})
-        assert one.troubles[THREE] == "it is no member"
+        assert one.failures[THREE] == "it is no member"
 
 
 async def test_a_removed_member_is_told_so(members, caplog):
@@ -383,7 +383,7 @@ async def test_only_the_sending_link_is_reported(members):
             again.receive(await reader.read(4096))
         writer.close()
         await one.await_change(TWO, up=False)  # a hint, which may be wrong
-        assert one.troubles == {}
+        assert one.failures == {}
 
 
 @pytest.mark.parametrize("host", ["no..host", 64 * "x", "no\0host"])
@@ -393,7 +393,7 @@ async def test_an_impossible_host_is_tried_again(members, host):
     one, two = Peer(ONE, (members[0], nowhere)), Peer(TWO, members[1:2])
     async with running(one, two):
         await one.has_failed.wait()
-        assert one.troubles[TWO].startswith(f"{host}:1: ")
+        assert one.failures[TWO].startswith(f"{host}:1: ")
         one.links.members_changed(committed(Configuration(members[:2]), 1))
         await one.await_change(TWO, up=True)
 

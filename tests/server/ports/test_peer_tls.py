@@ -93,8 +93,8 @@ async def test_both_sides_learn_of_a_wrong_certificate(
         context.load_cert_chain(wrong.cert, wrong.key)  # a node would not start with it
     async with running(one, two):
         await fail_repeatedly(one, two)
-        assert here in one.troubles[TWO]
-        assert there in two.troubles[ONE]
+        assert here in one.failures[TWO]
+        assert there in two.failures[ONE]
         assert 2 <= len(caplog.messages) <= 4  # for each side and direction at most
 
 
@@ -103,8 +103,8 @@ async def test_a_node_without_tls(members, authority, caplog):
     async with running(two, one):
         await fail_repeatedly(two)
         await one.has_failed.wait()
-        assert "it accepts only TLS" in two.troubles[ONE]
-        assert "has no certificate" in one.troubles[TWO]
+        assert "it accepts only TLS" in two.failures[ONE]
+        assert "has no certificate" in one.failures[TWO]
         assert len(caplog.messages) == 4
 
 
@@ -115,7 +115,7 @@ async def test_tls_without_a_certificate(members, authority):
     two.tls.contexts = two.tls.contexts._replace(to_peers=anonymous)
     async with running(one, two):
         await two.is_refused.wait()
-        assert two.troubles[ONE].endswith("(certificate required)")
+        assert two.failures[ONE].endswith("(certificate required)")
 
 
 async def test_the_address_in_a_hello_proves_nothing(members, authority):
@@ -161,8 +161,8 @@ async def test_a_revocation_ends_open_links(members, authority):
             one.tls.reload()
             await one.is_refused.wait()
             await two.is_refused.wait()
-        assert "certificate revoked" in one.troubles[TWO]
-        assert "certificate revoked" in two.troubles[ONE]
+        assert "certificate revoked" in one.failures[TWO]
+        assert "certificate revoked" in two.failures[ONE]
 
 
 class Echo(SimpleMachine):

@@ -7,7 +7,7 @@ import tracemalloc
 
 import pytest
 
-from quorate.server.ports.client_protocol import CUT_BYTES, ReplyWriter
+from quorate.server.ports.reply_writer import CUT_BYTES, ReplyWriter
 
 
 class Writing(asyncio.Protocol):

@@ -159,7 +159,7 @@ class Connection:
         opened_at: when it connected, in microseconds.
         active_at: when it last sent something.
         answered_at: when a write of it was last answered while long commands kept the node busy.
-        served_at: when one last succeeded then.
+        served_at: when a write of it last succeeded while they did.
         command: the name of its last command.
         state: what earlier commands have set for later ones.
         parser: of the client's bytes.
@@ -401,7 +401,7 @@ class Connection:
     # ------------------------------------------------------------------ replies
 
     def settle(self, slot: ReplySlot) -> None:
-        """Takes in the reply to a running request."""
+        """Counts the reply to a running request."""
         assert slot.reply is not None
         if slot.is_muted:
             slot.reply = b""
@@ -571,7 +571,7 @@ class Connection:
     # ------------------------------------------------------------------ the end
 
     def slots_not_running(self) -> list[ReplySlot]:
-        """Returns the slots whose memory no later event would release after a disconnect."""
+        """Returns the slots that no later event would release after a disconnect."""
         settled = [
             slot
             for slot in self._slots

@@ -103,7 +103,7 @@ class ClientMemory:
         self._handed_out += size
 
     def begin_turn(self) -> None:
-        """Notes that replies handed out earlier are sent, except those told by `set_unsent`."""
+        """Notes that replies handed out earlier are sent, except those reported by `set_unsent`."""
         self._reply_bytes -= self._handed_out
         self._handed_out = self.new_reply_bytes = 0
 
@@ -152,7 +152,7 @@ class ClientMemory:
         return self.pending_bytes >= self._limits.node_pending_bytes
 
     def set_incomplete(self, connection: int, size: int, now: int) -> None:
-        """Notes how many bytes are kept of a request whose rest has not arrived."""
+        """Notes how many bytes are kept of a request that has not arrived completely."""
         self._incomplete_bytes += size - self._incomplete.pop(connection, 0)
         if size:
             self._incomplete[connection] = size

@@ -1,4 +1,4 @@
-"""Parsed commands of clients: reads, writes, calls on sessions, questions to other members."""
+"""Parsed commands of clients: reads, writes, operations on sessions, relayed commands."""
 
 from collections.abc import Callable
 from typing import Any, ClassVar
@@ -120,4 +120,4 @@ class RelayedCommand(msgspec.Struct, frozen=True, gc=False):
 
 
 Request = Read | Write | SessionOperation | RelayedCommand
-"""A command that needs other servers, unlike an `Immediate` answer."""
+"""A command that needs other nodes, unlike an `Immediate` answer."""

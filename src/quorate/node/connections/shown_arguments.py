@@ -12,7 +12,7 @@ _LONGEST_WITH_SECRETS: Final = 6
 def shown_arguments(
     arguments: list[bytes], most_words: int = SLOW_LOG_WORDS, most_bytes: int = SLOW_LOG_WORD_BYTES
 ) -> tuple[bytes, ...]:
-    """Returns the words of a call whose name is in capitals."""
+    """Returns the arguments to show. The name of the command has to be in capitals."""
     count = len(arguments) if len(arguments) <= most_words else most_words - 1
     has_secrets = arguments[0] in _WITH_SECRETS
     hidden_from = (

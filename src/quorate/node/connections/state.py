@@ -21,7 +21,7 @@ class Login:
     Attributes:
         user: the id of the user.
         name: of the user.
-        password: to check the login again, and to pass questions on to other members.
+        password: to check the login again, and to relay commands to other members.
         is_final: whether it outlasts changes of the password, as in Redis. Not so before it is
             confirmed, nor for `default` while any password will do.
         is_confirmed: whether it was checked after a read index.
@@ -44,8 +44,8 @@ class ConnectionState:
     Attributes:
         protocol: of the replies: 2 or 3.
         name: set by the client.
-        library: the name of the client's library, as it has told.
-        library_version: the same.
+        library: the name of the client's library, as the client reports it.
+        library_version: of that library.
         muted_requests: how many requests get no reply, from the present one on.
         transactions: the open one, and the watched keys.
         database: the number of the chosen one; None after one was chosen that does not exist.
@@ -69,7 +69,7 @@ class ConnectionState:
         self.is_monitor = False
 
     def log_in(self, login: Login) -> None:
-        """Takes in a login that is not confirmed yet."""
+        """Sets a login that is not confirmed yet."""
         self.login, self.user, self.is_trusted = login, ANONYMOUS, False
 
     def keep_login(self) -> None:

@@ -1,12 +1,12 @@
 """The node's own session, with which it writes exactly once for clients without a session.
 
-The node numbers the writes of all plain connections into one ordered session and repeats those that
+The node numbers the writes of all plain connections into one session and repeats those that
 are not answered, oldest first. The session executes writes in the order of their numbers, so a
 write that overtakes a lost one is refused and repeated after it. Each connection's writes therefore
 take effect in order and at most once, whatever happens to messages and leaders.
 
-A write that is not answered in time is abandoned. Its client is told that the outcome is unknown,
-or that the write was not executed if no server can have it in its log. When all earlier writes are
+A write that is not answered in time is abandoned. Its client learns that the outcome is unknown,
+or that the write was not executed if no node can have it in its log. When all earlier writes are
 settled too, the next submission acknowledges it (`acked`): from then on it cannot be executed any
 more. Before that, repeating earlier writes may still execute it, in its place.
 """
@@ -173,7 +173,7 @@ class OwnSession:
     # ------------------------------------------------------------------ outcomes
 
     def completed(self, outcome: Completed, now: int) -> None:
-        """Takes in the result of a submission."""
+        """Handles the result of a submission."""
         attempt = self._attempts.pop(outcome.ticket)
         match outcome.result:
             case OpenedSession(session=session):
@@ -204,12 +204,12 @@ class OwnSession:
         self._retry_at = now + self._limits.retry_delay_us
 
     def interrupted(self, ticket: int, now: int) -> None:
-        """Repeats a submission whose outcome is unknown."""
+        """Repeats a submission with an unknown outcome."""
         self._repeat(self._attempts.pop(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
     def abandon(self, write: PendingWrite, refusal: bytes) -> None:
-        """Settles a write that has had its time.
+        """Settles a write that has timed out or is refused.
 
         Args:
             write: the write.
@@ -272,7 +272,7 @@ class OwnSession:
         *,
         from_peer: bool,
     ) -> None:
-        """Takes in the outcomes of commands of one write, from this position on."""
+        """Handles the outcomes of commands of one write, from this position on."""
         for at, outcome in enumerate(outcomes, position):
             is_answered = write.slot.reply is not None or at < len(write.replies)
             match outcome:
@@ -286,7 +286,7 @@ class OwnSession:
                     self._repeat(attempt)
                     self._retry_at = now + self._limits.retry_delay_us
                 case _:
-                    # Impossible for numbers that this node gives out. If another server says so,
+                    # Impossible for numbers that this node gives out. If another node says so,
                     # the outcome is unknown.
                     assert from_peer, f"{outcome!r} for a write that this node has numbered"
                     write.replies += (UNKNOWN,) * (at + 1 - len(write.replies))

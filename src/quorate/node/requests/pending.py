@@ -1,4 +1,4 @@
-"""The requests that need other servers: begins and submits them, and takes their outcomes.
+"""The requests that need other nodes: begins and submits them, and takes their outcomes.
 
 A `ReplySlot` keeps the place of each in the order of replies. The request begins at once, or waits
 in its connection's backlog. It ends with the outcome that the replica reports, or is abandoned
@@ -29,7 +29,7 @@ from quorate.node.requests.reads_with_writes import ReadsWithWrites
 from quorate.node.requests.records import PendingRead, PendingRelay, PendingWrite
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
-from quorate.node.requests.session_requests import Calls, PendingCall
+from quorate.node.requests.session_requests import PendingOperation, SessionOperations
 from quorate.node.requests.slow_writes import SlowWrites
 from quorate.protocol.replies import Reply
 from quorate.raft.deadlines import earliest
@@ -50,7 +50,7 @@ MAX_JOINED_BYTES: Final = 64 * 1024
 _TOO_MUCH_WORK: Final = TOO_MUCH_WORK.encode()
 
 
-PendingRequest = PendingWrite | PendingCall | PendingRead | PendingRelay
+PendingRequest = PendingWrite | PendingOperation | PendingRead | PendingRelay
 
 
 class PendingRequests:
@@ -88,7 +88,7 @@ class PendingRequests:
         self._own_session = own_session
         self._limits = limits
         self._memory = memory
-        self._calls = Calls(limits)
+        self._operations = SessionOperations(limits)
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
@@ -202,8 +202,8 @@ class PendingRequests:
             self.unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
             self._new_reads[ticket] = request.query
         elif type(request) is SessionOperation:
-            self.unanswered[slot] = call = PendingCall(slot, request)
-            self._calls.add(call)
+            self.unanswered[slot] = pending = PendingOperation(slot, request)
+            self._operations.add(pending)
         else:
             assert isinstance(request, RelayedCommand)
             ticket = next(self._tickets)
@@ -313,7 +313,7 @@ class PendingRequests:
             self._begin_admitted(now)
         if self._needs_commit_index:
             # A write was answered by the leader, but this follower has not learnt yet that it is
-            # committed, and cannot answer the reads before it. A read index tells.
+            # committed, and cannot answer the reads before it. A read index reports it.
             self._needs_commit_index = False
             self.request_read_index()
         reads, self._new_reads = self._new_reads, {}
@@ -326,17 +326,17 @@ class PendingRequests:
                 self._own_session.submitted(ticket, attempt)
                 self._reads_with_writes.submit(attempt.writes, attempt.session)
                 self._replica.submit(ticket, operation)
-            for call in self._calls.take_submissions(now):
+            for pending in self._operations.take_submissions(now):
                 ticket = next(self._tickets)
-                self._calls.submitted(ticket, call)
-                self._replica.submit(ticket, call.operation)
+                self._operations.submitted(ticket, pending)
+                self._replica.submit(ticket, pending.operation)
         return bool(reads)
 
     def retry_deadline(self) -> int | None:
         """Returns when `submit` has something to repeat."""
         if not self._can_submit:
             return None
-        return earliest(self._own_session.deadline(), self._calls.deadline())
+        return earliest(self._own_session.deadline(), self._operations.deadline())
 
     def take_relays(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on to other members, each with its ticket."""
@@ -345,7 +345,7 @@ class PendingRequests:
     # ------------------------------------------------------------------ answers
 
     def take_report(self, report: Report, now: int) -> None:
-        """Takes in what became of an operation or a read."""
+        """Handles what became of an operation or a read."""
         if isinstance(report, ReadReady):
             self._read_ready(report.ticket)
         elif isinstance(report, ReadAnswered):
@@ -355,7 +355,7 @@ class PendingRequests:
 
     def _take_outcome(self, outcome: Outcome, now: int) -> None:
         is_own = self._own_session.has_submitted(outcome.ticket)
-        sender: OwnSession | Calls = self._own_session if is_own else self._calls
+        sender: OwnSession | SessionOperations = self._own_session if is_own else self._operations
         match outcome:
             case Completed():
                 sender.completed(outcome, now)
@@ -393,7 +393,7 @@ class PendingRequests:
             connection.activate()
 
     def relay_answered(self, ticket: int, reply: Reply) -> None:
-        """Takes in another member's reply."""
+        """Handles another member's reply."""
         slot = self._relays.answer(ticket, reply)
         if slot is not None and not slot.connection.is_gone:
             slot.connection.activate()
@@ -402,7 +402,7 @@ class PendingRequests:
         """Returns the slots that got their reply since the last call."""
         settled, self._refused_reads = self._refused_reads, []
         settled += self._own_session.take_settled()
-        settled += self._calls.take_settled()
+        settled += self._operations.take_settled()
         settled += self._relays.take_settled()
         for slot in settled:
             self.unanswered.pop(slot, None)
@@ -458,8 +458,8 @@ class PendingRequests:
             case PendingWrite():
                 self._reads_with_writes.write_abandoned(pending)
                 self._own_session.abandon(pending, refusal or NOT_EXECUTED)
-            case PendingCall():
-                self._calls.abandon(pending, refusal or NOT_EXECUTED)
+            case PendingOperation():
+                self._operations.abandon(pending, refusal or NOT_EXECUTED)
             case PendingRelay(ticket=ticket):
                 self._relays.answer(ticket)
             case PendingRead(ticket=ticket):

@@ -26,13 +26,13 @@ class Relays:
         self._new: list[tuple[int, RelayedCommand]] = []
         self._settled: list[ReplySlot] = []
 
-    def add(self, ticket: int, question: RelayedCommand, slot: ReplySlot) -> None:
+    def add(self, ticket: int, relayed: RelayedCommand, slot: ReplySlot) -> None:
         """Adds a command; its reply goes to this slot."""
         self._asked[ticket] = slot
         if len(self._asked) > MAX_RELAYED_COMMANDS:
             self.answer(ticket, _TOO_MANY)
         else:
-            self._new.append((ticket, question))
+            self._new.append((ticket, relayed))
 
     def take_new(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on now, with their tickets."""

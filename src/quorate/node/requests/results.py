@@ -45,7 +45,7 @@ _SMALL_INTEGERS: Final = [encode_integer(number) for number in range(128)]
 
 
 def encode_not_leader(leader_address: str | None) -> bytes:
-    """Encodes the refusal of a server that neither leads nor forwards.
+    """Encodes the refusal of a node that neither leads nor forwards.
 
     Args:
         leader_address: where clients reach the leader, if that is known.
@@ -78,7 +78,7 @@ _REFUSALS = {
 def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     """Turns the state machine's reply to a write into a reply to the client.
 
-    The reply may come from another server. If it makes no sense, the outcome is unknown.
+    The reply may come from another node. If it makes no sense, the outcome is unknown.
     """
     if reply == OK_REPLY:
         return OK

@@ -1,14 +1,14 @@
-"""Calls on clients' own sessions, such as `ONCE` and `QUORATE.SESSION`: one operation each.
+"""Operations on clients' own sessions, such as `ONCE` and `QUORATE.SESSION`.
 
-A call is submitted again until its outcome is known or its time is over. That is safe: `ONCE`
+An operation is submitted again until its outcome is known or it times out. That is safe: `ONCE`
 executes a number at most once, and a session that was opened twice expires unused.
 
-*Session expired* and *window full* describe one submission. If another submission of the same call
-may have been executed, or may still be, the client is told that the outcome is unknown. Otherwise
-it would send the write again in a new session.
+*Session expired* and *window full* describe one submission. If another submission of the same
+operation may have been executed, or may still be, the reply says that the outcome is unknown.
+Otherwise the client would send the write again in a new session.
 
-A client whose call has timed out sends the same write again, while the first submission may still
-be on a slow line. The new call waits for that submission instead of adding another one.
+After a timeout, a client sends the same write again, while the first submission may still be on a
+slow line. The new operation waits for that submission instead of adding another one.
 """
 
 import msgspec
@@ -32,8 +32,8 @@ _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
 _OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
 
 
-class PendingCall:
-    """A call without an answer.
+class PendingOperation:
+    """An operation without an answer.
 
     Attributes:
         slot: gets the reply.
@@ -46,94 +46,95 @@ class PendingCall:
 
     __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
 
-    def __init__(self, slot: ReplySlot, call: SessionOperation) -> None:
+    def __init__(self, slot: ReplySlot, request: SessionOperation) -> None:
         self.slot = slot
-        self.operation = call.operation
-        self.has_two_encodings = call.has_two_encodings
-        self.batch_errors = call.batch_errors
+        self.operation = request.operation
+        self.has_two_encodings = request.has_two_encodings
+        self.batch_errors = request.batch_errors
         self.submissions = 0
         self.ticket = 0
 
 
-class Calls:
-    """Submits and repeats the calls of all connections of a node."""
+class SessionOperations:
+    """Submits and repeats the operations of all connections of a node."""
 
     def __init__(self, limits: NodeLimits) -> None:
         self._limits = limits
-        self._waiting: dict[PendingCall, None] = {}  # an ordered set
-        self._submitted: dict[int, PendingCall] = {}
-        self._timed_out: dict[tuple[int, int] | None, PendingCall] = {}  # by session and number
+        self._waiting: dict[PendingOperation, None] = {}  # an ordered set
+        self._submitted: dict[int, PendingOperation] = {}
+        # By session and number.
+        self._timed_out: dict[tuple[int, int] | None, PendingOperation] = {}
         self._retry_at = 0
         self._settled: list[ReplySlot] = []
 
-    def add(self, call: PendingCall) -> None:
-        """Queues a call, or lets it wait for an earlier submission of the same write."""
-        earlier = self._timed_out.get(_write_of(call.operation))
-        if earlier is None or earlier.operation != call.operation:
-            self._waiting[call] = None
+    def add(self, pending: PendingOperation) -> None:
+        """Queues an operation, or lets it wait for an earlier submission of the same write."""
+        earlier = self._timed_out.get(_write_of(pending.operation))
+        if earlier is None or earlier.operation != pending.operation:
+            self._waiting[pending] = None
             return
         ticket = earlier.ticket
         self._take(ticket)
-        call.submissions = earlier.submissions - 1
-        self.submitted(ticket, call)
+        pending.submissions = earlier.submissions - 1
+        self.submitted(ticket, pending)
 
-    def take_submissions(self, now: int) -> list[PendingCall]:
-        """Returns the calls to submit now. Call `submitted` with the ticket of each."""
+    def take_submissions(self, now: int) -> list[PendingOperation]:
+        """Returns the operations to submit now. Call `submitted` with the ticket of each."""
         if not self._waiting or now < self._retry_at:
             return []
         waiting, self._waiting = self._waiting, {}
         return list(waiting)
 
-    def submitted(self, ticket: int, call: PendingCall) -> None:
+    def submitted(self, ticket: int, pending: PendingOperation) -> None:
         """Notes the ticket of a submission."""
-        self._submitted[ticket] = call
-        call.submissions += 1
-        call.ticket = ticket
+        self._submitted[ticket] = pending
+        pending.submissions += 1
+        pending.ticket = ticket
 
     def completed(self, outcome: Completed, _now: int) -> None:
-        """Answers a call with the result of its submission."""
-        call = self._take(outcome.ticket)
-        if call.has_two_encodings and outcome.result == _MISMATCH:
+        """Answers an operation with the result of its submission."""
+        pending = self._take(outcome.ticket)
+        if pending.has_two_encodings and outcome.result == _MISMATCH:
             # The number is used, so this executes nothing. It can only find the stored reply.
-            assert isinstance(call.operation, Submission)
-            commands = (other_encoding(call.operation.commands[0]),)
-            call.operation = msgspec.structs.replace(call.operation, commands=commands)
-            call.has_two_encodings = False
-            self._submit_again(call)
+            assert isinstance(pending.operation, Submission)
+            commands = (other_encoding(pending.operation.commands[0]),)
+            pending.operation = msgspec.structs.replace(pending.operation, commands=commands)
+            pending.has_two_encodings = False
+            self._submit_again(pending)
             return
         if _first_outcome(outcome.result) is Refusal.POSTPONED:
-            self._submit_again(call)
+            self._submit_again(pending)
             return
-        in_doubt = call.submissions > 1 and _first_outcome(outcome.result) in _OF_ONE_SUBMISSION
-        if call.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
-            reply = encode_batch_result(outcome.result, call.batch_errors, call.slot.protocol)
+        in_doubt = pending.submissions > 1 and _first_outcome(outcome.result) in _OF_ONE_SUBMISSION
+        if pending.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
+            reply = encode_batch_result(outcome.result, pending.batch_errors, pending.slot.protocol)
         else:
-            reply = encode_call_result(outcome.result, call.slot.protocol)
-        self._settle(call, UNKNOWN if in_doubt else reply)
+            reply = encode_call_result(outcome.result, pending.slot.protocol)
+        self._settle(pending, UNKNOWN if in_doubt else reply)
 
     def not_proposed(self, ticket: int, now: int) -> None:
-        """Repeats a call that reached no log."""
-        call = self._take(ticket)
-        call.submissions -= 1
-        self._submit_again(call)
+        """Repeats an operation that reached no log."""
+        pending = self._take(ticket)
+        pending.submissions -= 1
+        self._submit_again(pending)
         self._retry_at = now + self._limits.retry_delay_us
 
     def interrupted(self, ticket: int, now: int) -> None:
-        """Repeats a call whose outcome is unknown."""
+        """Repeats an operation with an unknown outcome."""
         self._submit_again(self._take(ticket))
         self._retry_at = now + self._limits.retry_delay_us
 
-    def abandon(self, call: PendingCall, refusal: bytes) -> None:
-        """Settles a call that has had its time.
+    def abandon(self, pending: PendingOperation, refusal: bytes) -> None:
+        """Settles an operation that has timed out or is refused.
 
         Args:
-            call: the call.
+            pending: without an answer.
             refusal: the reply if it was not executed and never will be.
         """
-        self._waiting.pop(call, None)
-        if call.ticket and (write := _write_of(call.operation)) is not None:
-            self._timed_out[write] = call
-        self._settle(call, UNKNOWN if call.submissions else refusal)
+        self._waiting.pop(pending, None)
+        if pending.ticket and (write := _write_of(pending.operation)) is not None:
+            self._timed_out[write] = pending
+        self._settle(pending, UNKNOWN if pending.submissions else refusal)
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
@@ -144,22 +145,22 @@ class Calls:
         """Returns when `take_submissions` has something, if there is a leader then."""
         return self._retry_at if self._waiting else None
 
-    def _take(self, ticket: int) -> PendingCall:
-        """Returns the call of a submission that has ended."""
-        call = self._submitted.pop(ticket)
-        call.ticket = 0
-        if call.slot.reply is not None:
-            self._timed_out.pop(_write_of(call.operation), None)
-        return call
+    def _take(self, ticket: int) -> PendingOperation:
+        """Returns the operation of a submission that has ended."""
+        pending = self._submitted.pop(ticket)
+        pending.ticket = 0
+        if pending.slot.reply is not None:
+            self._timed_out.pop(_write_of(pending.operation), None)
+        return pending
 
-    def _submit_again(self, call: PendingCall) -> None:
-        if call.slot.reply is None:
-            self._waiting[call] = None
+    def _submit_again(self, pending: PendingOperation) -> None:
+        if pending.slot.reply is None:
+            self._waiting[pending] = None
 
-    def _settle(self, call: PendingCall, reply: bytes) -> None:
-        if call.slot.reply is None:
-            call.slot.reply = reply
-            self._settled.append(call.slot)
+    def _settle(self, pending: PendingOperation, reply: bytes) -> None:
+        if pending.slot.reply is None:
+            pending.slot.reply = reply
+            self._settled.append(pending.slot)
 
 
 def _write_of(operation: Operation) -> tuple[int, int] | None:

@@ -12,7 +12,7 @@ from quorate.node.connections.requests import Write
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite
-from quorate.node.requests.session_requests import PendingCall
+from quorate.node.requests.session_requests import PendingOperation
 from quorate.protocol.replies import Reply
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
@@ -91,7 +91,7 @@ class Timeouts:
 
     def _is_refused(self, request: PendingRequest | None) -> bool:
         match request:
-            case PendingWrite(seq=number) | PendingCall(submissions=number):
+            case PendingWrite(seq=number) | PendingOperation(submissions=number):
                 return not self._finishes_begun or number == 0
             case PendingRelay():  # needs neither this node's state nor a leader
                 return False

@@ -31,7 +31,7 @@ class UserReads:
     def read_ready(self, ticket: int) -> None:
         """Wakes the connection of a read in `waiting`.
 
-        Only the second entry of a cluster tells whether it has users at all
+        Only the second entry of a cluster shows whether it has users at all
         (`ClusterLevel.for_clients`). Until then, the connection has to ask again.
         """
         connection = self.waiting.pop(ticket)

@@ -65,7 +65,7 @@ class Shedding:
     def note_command(
         self, connection: Connection, command: Command, now: int, *, is_on_data: bool
     ) -> bool:
-        """Takes in a command; returns whether it gets `LOADING`, after which its connection ends.
+        """Handles a command; returns whether it gets `LOADING`, after which its connection ends.
 
         Quorate's own clients begin with one of its own commands. They move on by themselves, and
         would pass an error that they do not know to the program.

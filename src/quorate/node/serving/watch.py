@@ -78,7 +78,7 @@ class ServingWatch:
         return self.is_probing and not was_probing
 
     def take_reports(self, reports: list[Report], now: int) -> list[Report]:
-        """Takes in the reports of the replica; returns those that are meant for clients."""
+        """Handles the reports of the replica; returns those that are meant for clients."""
         others = [report for report in reports if report.ticket != PROBE_TICKET]
         if len(others) < len(reports):
             self.is_probing = self._state.is_unconfirmed = False

@@ -1,1 +1,1 @@
-"""The sockets of a server, for clients and for other nodes."""
+"""The sockets of a node, for clients and for other nodes."""

@@ -1,7 +1,7 @@
-"""The clients of one server: what is read from them and sent to them in each turn of the driver.
+"""The clients of one node, between their sockets and the gateway, in each turn of the driver.
 
-Clients may send or request more than one turn should take. The rest waits for the next turn, so
-that no flood of requests or replies keeps a node from its peers for an election timeout.
+Clients may send more than one turn should handle. The rest waits for the next turn, so that no
+flood of requests keeps a node from its peers for an election timeout.
 """
 
 import asyncio
@@ -9,81 +9,36 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
-from typing import Final, Protocol, cast
+from typing import Final, cast
 
 from quorate.node.connections.requests import Request
 from quorate.node.gateway import Gateway
 from quorate.node.ready import GatewayReady
 from quorate.runtime.clock import monotonic_us
+from quorate.server.ports.client_output import ClientConnection, ClientOutput
 from quorate.server.ports.refused_pipeline import QUIET_US, RefusedPipeline
 
 DATA_TIME_US: Final = 20_000
-"""How long one turn takes in data from clients. The rest waits for the next turn."""
+"""How long one turn handles data from clients. The rest waits for the next turn."""
 SLICE_BYTES: Final = 4 * 1024
-"""Data is taken in by slices of this size, with a look at the clock after each.
+"""Data is handled by slices of this size, and the clock is read after each.
 
-Data left over from earlier turns is taken in one slice per client in turn. The rest of a long value
+Data left over from earlier turns is handled one slice per client in turn. The rest of a long value
 is one slice, since it is only copied.
 """
 UNAUTHENTICATED_SLICE_BYTES: Final = 64
 """The slice of a client that has yet to log in. It counts as at least one refusal."""
-REPLY_TIME_US = 20_000
-"""How long one turn sends large replies. The rest waits for the next turn."""
-LONG_REPLY_BYTES: Final = 4 * 1024
-"""Larger replies are sent only within `REPLY_TIME_US`."""
 READ_BYTES = 256 * 1024
 """The most that is read from a client at a time, before any limit is checked."""
-MAX_UNTAKEN_BYTES = 16 * 1024 * 1024
+MAX_UNPROCESSED_BYTES = 16 * 1024 * 1024
 """When this much data of all clients waits for later turns, only `SLICE_BYTES` are read at a time.
 
 So new clients are still served, and a flood from thousands of clients stays in their sockets.
 """
-UNSENT_PERIOD_US = 100_000
-"""How often the progress of clients that read slowly is checked."""
-COMPLAINT_PERIOD_US = 10_000_000
+EVICTION_LOG_PERIOD_US = 10_000_000
 """How often evicted clients are logged, in one line for all of them."""
 
 _log = logging.getLogger(__name__)
-
-
-class ClientConnection(Protocol):
-    """A client's connection, as the driver sees it."""
-
-    def send(self, data: bytes) -> None:
-        """Sends replies."""
-
-    @property
-    def unsent_bytes(self) -> int:
-        """How many bytes of replies the client's socket has not taken."""
-
-    def close_when_sent(self) -> None:
-        """Ends the connection after the replies."""
-
-    def finish_when_sent(self) -> None:
-        """Ends the connection after the replies, even if the client is still sending."""
-
-    def abort(self) -> None:
-        """Ends the connection at once."""
-
-    def pause_reading(self) -> None:
-        """Stops reading from the client."""
-
-    def resume_reading(self) -> None:
-        """Reads from the client again."""
-
-
-@dataclass(slots=True)
-class _Delayed:
-    """Replies that wait for the next turn, because the first of them is large.
-
-    Attributes:
-        replies: in order.
-        end: ends the connection after them, if it is to end.
-    """
-
-    replies: list[bytes] = field(default_factory=list)
-    end: Callable[[], None] | None = None
 
 
 class Clients:
@@ -103,18 +58,16 @@ class Clients:
         self._on_event = on_event
         self._clients: dict[int, ClientConnection] = {}
         self._paused: dict[int, ClientConnection] = {}
-        self._slow_readers: dict[int, ClientConnection] = {}
-        self._unsent_reported_us = 0
+        self._output = ClientOutput(gateway, self._clients, on_event)
         self._evicted = 0
-        self._complained_us = -COMPLAINT_PERIOD_US
+        self._evictions_logged_us = -EVICTION_LOG_PERIOD_US
         self._read_buffer = self._offered = memoryview(bytearray(READ_BYTES))
-        self._untaken: dict[int, memoryview] = {}  # the rest of a chunk, which is kept whole
-        self._untaken_bytes = 0  # of whole chunks
+        self._unprocessed: dict[int, memoryview] = {}  # the rest of a chunk, which is kept whole
+        self._unprocessed_bytes = 0  # of whole chunks
         self._data_until_us = 0
         self._is_leaving = False
         self._unfinished: set[int] = set()  # connections that are to end
-        self._delayed: dict[int, _Delayed] = {}
-        self._strangers: set[int] = set()  # may have logged in since
+        self._unauthenticated: set[int] = set()  # may have logged in since
         self._refused: dict[int, RefusedPipeline] = {}
         self._spooling: set[int] = set()
         self._refusal_timer: asyncio.TimerHandle | None = None
@@ -131,7 +84,7 @@ class Clients:
         connection = self._gateway.open_connection(addresses, monotonic_us())
         self._clients[connection] = client
         if self._gateway.is_unauthenticated(connection):
-            self._strangers.add(connection)
+            self._unauthenticated.add(connection)
         if self._is_leaving:
             self._unfinished.add(connection)
         self._on_event()
@@ -142,39 +95,34 @@ class Clients:
         return self._offered
 
     def data(self, connection: int, size: int) -> None:
-        """Takes in what was read from a client into the buffer."""
+        """Handles what was read from a client into the buffer."""
         if self._is_leaving:
             return  # the client connected while the others were paused
         now = monotonic_us()
         if not self._data_until_us:
             self._data_until_us = now + DATA_TIME_US
-        assert connection not in self._untaken, "nothing is read from a client that is paused"
+        assert connection not in self._unprocessed, "nothing is read from a client that is paused"
         if (
             size <= SLICE_BYTES
             and now < self._data_until_us
-            and connection not in self._strangers
+            and connection not in self._unauthenticated
             and not self._refused
         ):
             data = self._read_buffer[:size].tobytes()
             if self._gateway.client_data(connection, data, now):
                 self._pause(connection)
         else:
-            self._take_slices(connection, self._read_buffer[:size], now)
+            self._process_slices(connection, self._read_buffer[:size], now)
         self._on_data()
 
     def request(self, connection: int, request: Request, *, size: int) -> None:
-        """Takes in a request of a client in this process, which takes up `size` bytes."""
+        """Handles a request of a client in this process, which takes up `size` bytes."""
         self._gateway.add_request(connection, request, size=size, now=monotonic_us())
         self._on_data()
 
     def unsent(self, connection: int, size: int) -> None:
         """Notes how many bytes of replies a client's socket has not taken."""
-        if size:
-            self._slow_readers[connection] = self._clients[connection]
-        else:
-            self._slow_readers.pop(connection, None)
-        self._gateway.client_unsent(connection, size, monotonic_us())
-        self._on_event()
+        self._output.set_unsent(connection, size)
 
     def is_unauthenticated(self, connection: int) -> bool:
         """Whether a client has yet to log in."""
@@ -216,28 +164,27 @@ class Clients:
         self._on_event()  # its memory may serve other clients
 
     def _forget(self, connection: int) -> None:
-        self._slow_readers.pop(connection, None)
+        self._output.forget(connection)
         self._paused.pop(connection, None)
-        self._delayed.pop(connection, None)
-        self._strangers.discard(connection)
+        self._unauthenticated.discard(connection)
         self._refused.pop(connection, None)
         self._spooling.discard(connection)
-        self._drop_untaken(connection)
+        self._drop_unprocessed(connection)
 
     # ------------------------------------------------------------------ the driver's turn
 
     @property
     def has_unprocessed_data(self) -> bool:
         """Whether data was read from clients that the node did not get yet."""
-        return bool(self._untaken)
+        return bool(self._unprocessed)
 
     def begin_turn(self) -> None:
         """Gives the node data left over from earlier turns, and reports slow readers."""
-        self._take_untaken()
+        self._process_earlier_data()
         if self._unfinished:
             self._finish_unfinished()
-        if self._slow_readers:
-            self._report_unsent()
+        if self._output.slow_readers:
+            self._output.report_progress()
 
     def carry_out(self, ready: GatewayReady) -> None:
         """Sends replies and ends connections."""
@@ -245,11 +192,11 @@ class Clients:
             _log.info("%s", line)
         if ready.sleep_us:
             time.sleep(ready.sleep_us / 1e6)  # `DEBUG SLEEP` blocks the event loop on purpose
-        if ready.replies or ready.answered or self._delayed:
+        if ready.replies or ready.answered or self._output.delayed:
             now = monotonic_us()
             if ready.answered:
                 self._gateway.meter.replies_sent(ready.answered, now)
-            self._send(ready.replies, now)
+            self._output.send(ready.replies, now)
         for connection in ready.closing:
             if connection in self._refused:
                 refused = self._refused[connection]
@@ -257,11 +204,11 @@ class Clients:
             elif connection in self._clients:
                 client = self._clients[connection]
                 end = client.finish_when_sent if self._is_leaving else client.close_when_sent
-                self._end_after_replies(connection, end)
+                self._output.end_after_replies(connection, end)
         for connection in ready.broken:
             if connection in self._clients:
                 client = self._clients[connection]
-                self._end_after_replies(connection, client.finish_when_sent)
+                self._output.end_after_replies(connection, client.finish_when_sent)
         if ready.killed:
             self._end_at_once(ready.killed)
         if ready.evicted or self._evicted:
@@ -274,54 +221,16 @@ class Clients:
             self._send_refusals()
         self._resume_clients()
 
-    # ------------------------------------------------------------------ replies
-
-    def _send(self, replies: list[tuple[int, bytes]], now: int) -> None:
-        """Sends replies, large ones only as long as there is time.
-
-        To the node, delayed replies look like those that a client's socket has not taken. The list
-        is emptied on the way, since many large replies take up much memory.
-        """
-        until = now + REPLY_TIME_US
-        for connection in list(self._delayed):
-            self._send_delayed(connection)
-            if monotonic_us() >= until:
-                break
-        replies.reverse()
-        while replies:
-            connection, data = replies.pop()
-            if connection not in self._clients:
-                continue
-            delayed = self._delayed.get(connection)
-            if delayed is None:
-                if len(data) <= LONG_REPLY_BYTES or monotonic_us() < until:
-                    self._clients[connection].send(data)
-                    continue
-                delayed = self._delayed[connection] = _Delayed()
-            delayed.replies.append(data)
-            size = sum(map(len, delayed.replies))
-            self._gateway.client_unsent(connection, size, monotonic_us())
-        if self._delayed:
-            self._on_event()
-
-    def _send_delayed(self, connection: int) -> None:
-        delayed = self._delayed.pop(connection, None)
-        if delayed is not None:
-            client = self._clients[connection]
-            for data in delayed.replies:
-                client.send(data)
-            self.unsent(connection, client.unsent_bytes)
-            if delayed.end is not None:
-                delayed.end()
+    # ------------------------------------------------------------------ refusals and evictions
 
     def _send_refusals(self) -> None:
         """Sends the next errors of refused pipelines, and ends those that are answered."""
         now = monotonic_us()
         for connection, refused in list(self._refused.items()):
             client = self._clients[connection]
-            if refused.due_at is None or connection in self._delayed or client.unsent_bytes:
+            if refused.due_at is None or connection in self._output.delayed or client.unsent_bytes:
                 continue
-            has_input = connection in self._untaken or connection in self._spooling
+            has_input = connection in self._unprocessed or connection in self._spooling
             errors = refused.take_errors(now, has_input=has_input)
             if errors:
                 client.send(errors)
@@ -337,25 +246,18 @@ class Clients:
         self._refusal_timer = None
         self._on_event()
 
-    def _end_after_replies(self, connection: int, end: Callable[[], None]) -> None:
-        delayed = self._delayed.get(connection)
-        if delayed is None:
-            end()
-        else:
-            delayed.end = end
-
     def _evict(self, connections: list[int]) -> None:
         """Ends the connections of clients that take up too much memory."""
         self._evicted += self._end_at_once(connections)
         now = monotonic_us()
-        if self._evicted and now >= self._complained_us + COMPLAINT_PERIOD_US:
+        if self._evicted and now >= self._evictions_logged_us + EVICTION_LOG_PERIOD_US:
             _log.warning(
                 "closed the connections of %d clients that took up much memory and did not move: "
                 "they neither read their replies nor sent the rest of their requests",
                 self._evicted,
             )
             self._evicted = 0
-            self._complained_us = now
+            self._evictions_logged_us = now
 
     def _end_at_once(self, connections: list[int]) -> int:
         """Ends connections that the node has forgotten; returns how many there were."""
@@ -381,12 +283,12 @@ class Clients:
     @property
     def have_all_answers(self) -> bool:
         """Whether the node got all data that was read, and no reply is delayed."""
-        return not self._untaken and not self._delayed
+        return not self._unprocessed and not self._output.delayed
 
     @property
     def have_read_all(self) -> bool:
         """Whether the clients' sockets have taken all replies."""
-        return not self._slow_readers
+        return not self._output.slow_readers
 
     @property
     def are_gone(self) -> bool:
@@ -394,81 +296,75 @@ class Clients:
         return not self._clients
 
     def _finish_unfinished(self) -> None:
-        for connection in self._unfinished - self._untaken.keys():
+        for connection in self._unfinished - self._unprocessed.keys():
             self._gateway.finish_connection(connection)
             self._unfinished.remove(connection)
 
     # ------------------------------------------------------------------ data for later turns
 
-    def _take_untaken(self) -> None:
-        """Takes in data of earlier turns, one slice per client in turn, as long as there is time.
+    def _process_earlier_data(self) -> None:
+        """Handles data of earlier turns, one slice per client in turn, as long as there is time.
 
         Data of a congested client waits until it is no longer congested.
         """
-        if not self._untaken:
+        if not self._unprocessed:
             return
         now = monotonic_us()
         until = now + DATA_TIME_US
-        waiting = deque(self._untaken)
+        waiting = deque(self._unprocessed)
         while waiting and now < until:
             connection = waiting.popleft()
             if self._is_congested(connection):
                 continue
-            data = self._untaken.pop(connection)
-            rest, is_congested = self._take_slice(connection, data, now)
+            data = self._unprocessed.pop(connection)
+            rest, is_congested = self._process_slice(connection, data, now)
             if rest:
-                self._untaken[connection] = rest  # behind the others
+                self._unprocessed[connection] = rest  # behind the others
                 if not is_congested:
                     waiting.append(connection)
             else:
-                self._count_untaken(-_size_of_chunk(data))
+                self._count_unprocessed(-_size_of_chunk(data))
             now = monotonic_us()
 
-    def _drop_untaken(self, connection: int) -> None:
-        data = self._untaken.pop(connection, None)
+    def _drop_unprocessed(self, connection: int) -> None:
+        data = self._unprocessed.pop(connection, None)
         if data is not None:
-            self._count_untaken(-_size_of_chunk(data))
+            self._count_unprocessed(-_size_of_chunk(data))
 
-    def _count_untaken(self, change: int) -> None:
-        self._untaken_bytes += change
-        room = MAX_UNTAKEN_BYTES - self._untaken_bytes
+    def _count_unprocessed(self, change: int) -> None:
+        self._unprocessed_bytes += change
+        room = MAX_UNPROCESSED_BYTES - self._unprocessed_bytes
         self._offered = self._read_buffer[: max(room, SLICE_BYTES)]
 
-    def _take_slices(self, connection: int, rest: memoryview, now: int) -> None:
-        """Takes in data as long as there is time, and keeps the rest for later turns."""
+    def _process_slices(self, connection: int, rest: memoryview, now: int) -> None:
+        """Handles data as long as there is time, and keeps the rest for later turns."""
         is_congested = False
         while rest and not is_congested and now < self._data_until_us:
-            rest, is_congested = self._take_slice(connection, rest, now)
+            rest, is_congested = self._process_slice(connection, rest, now)
             now = monotonic_us()
         if rest:
-            self._untaken[connection] = memoryview(bytes(rest))
-            self._count_untaken(len(rest))
+            self._unprocessed[connection] = memoryview(bytes(rest))
+            self._count_unprocessed(len(rest))
         if rest or is_congested:
             self._pause(connection)
 
-    def _take_slice(self, connection: int, data: memoryview, now: int) -> tuple[memoryview, bool]:
-        """Takes in one slice; returns the rest, and whether the rest has to wait."""
+    def _process_slice(
+        self, connection: int, data: memoryview, now: int
+    ) -> tuple[memoryview, bool]:
+        """Handles one slice; returns the rest, and whether the rest has to wait."""
         if connection in self._refused:
             refused = self._refused[connection]
             size = max(SLICE_BYTES, refused.missing_bytes)
             refused.receive(data[:size].tobytes(), now)
             return data[size:], False
-        if connection in self._strangers and not self._gateway.is_unauthenticated(connection):
-            self._strangers.remove(connection)
-        least = UNAUTHENTICATED_SLICE_BYTES if connection in self._strangers else SLICE_BYTES
+        if connection in self._unauthenticated and not self._gateway.is_unauthenticated(connection):
+            self._unauthenticated.remove(connection)
+        least = UNAUTHENTICATED_SLICE_BYTES if connection in self._unauthenticated else SLICE_BYTES
         size = max(least, self._gateway.missing_bytes(connection))
         is_congested = self._gateway.client_data(connection, data[:size].tobytes(), now)
         return data[size:], is_congested
 
-    # ------------------------------------------------------------------ slow and paused clients
-
-    def _report_unsent(self) -> None:
-        """Tells the node how far slow readers have come."""
-        now = monotonic_us()
-        if now >= self._unsent_reported_us + UNSENT_PERIOD_US:
-            self._unsent_reported_us = now
-            for connection, client in self._slow_readers.items():
-                self._gateway.client_unsent(connection, client.unsent_bytes, now)
+    # ------------------------------------------------------------------ paused clients
 
     def _is_congested(self, connection: int) -> bool:
         return connection not in self._refused and self._gateway.is_congested(connection)
@@ -484,7 +380,7 @@ class Clients:
             return
         needs_turn = False  # thousands may be paused, so most are only looked up
         for connection, client in list(self._paused.items()):
-            if connection in self._untaken:
+            if connection in self._unprocessed:
                 needs_turn = needs_turn or not self._is_congested(connection)
             elif not self._is_leaving and not self._is_congested(connection):
                 del self._paused[connection]

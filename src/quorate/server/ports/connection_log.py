@@ -3,7 +3,7 @@
 import logging
 
 LOG_PERIOD_S = 60.0
-"""A refused server or client connects again and again: this is logged once in this time."""
+"""A refused node or client connects again and again: this is logged once in this time."""
 MAX_LINES_PER_PERIOD = 100
 """Further different lines in that time are not logged."""
 

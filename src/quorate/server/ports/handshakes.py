@@ -5,7 +5,7 @@ computed in another thread, where OpenSSL runs without Python's lock. They get a
 processor, in which the addresses take turns. When too many are pending, the address with the most
 loses its oldest. A flood therefore mainly delays itself.
 
-The first byte tells TLS from plain text. In the end the transport is handed to the port's protocol.
+The first byte distinguishes TLS from plain text. Then the port's protocol gets the transport.
 """
 
 import asyncio

@@ -52,7 +52,7 @@ class Listeners:
         return tuple(_shown(*_bound(listening)) for listening in self.sockets)
 
     def accepts(self, host: HostAddress, port: int) -> bool:
-        """Tells whether one of the sockets accepts connections to this address."""
+        """Whether one of the sockets accepts connections to this address."""
         for listening in self.sockets:
             bound = _bound(listening)
             takes_family = listening.family == host.family or _takes_both_families(listening)

@@ -33,7 +33,7 @@ async def inquire_when_needed(
     """Runs until it is cancelled.
 
     Args:
-        links: tell when a list is needed, and get it.
+        links: report when a list is needed, and get it.
         cluster_id: of this node.
         servers: returns the client addresses of the nodes to ask.
         access: returns how to log in there.

@@ -1,7 +1,7 @@
-"""The links to the other servers: sockets, timers and tasks around `node.cluster.peer_admission`.
+"""The links to the other nodes: sockets, timers and tasks around `node.cluster.peer_admission`.
 
-A server sends on the connections that it opened itself and receives on those that it accepted. So
-each direction comes up, breaks and comes back by itself. Messages for a server that cannot be
+A node sends on the connections that it opened itself and receives on those that it accepted. So
+each direction comes up, breaks and comes back by itself. Messages for a node that cannot be
 reached, or that reads too slowly, are dropped: Raft expects that.
 """
 
@@ -55,7 +55,7 @@ FIRST_BACKOFF_S = 0.05
 LONGEST_BACKOFF_S = 1.0
 """The longest pause after any number of failed attempts."""
 DISMISSAL_S = 1.0
-"""A removed server gets answers for this time to what it had sent before it knew."""
+"""A removed node gets answers for this time to what it had sent before it knew."""
 _NEEDS_TLS = "it accepts only TLS: give this node a certificate, and --tls-mode prefer or require"
 
 
@@ -63,50 +63,50 @@ class Listener(Protocol):
     """Receives messages and news of links: the driver."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Handles messages from another server."""
+        """Handles messages from another node."""
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         """Handles a connection that was made or was lost, in either direction."""
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        """Handles the start or the end of a large message's way to another server."""
+        """Handles the start or the end of a large message's way to another node."""
 
     def sign_of_life(self, peer: NodeId) -> None:
         """Handles the delivery of a part of a large message, in either direction."""
 
     def link_made(self, peer: NodeId) -> None:
-        """Handles a new link to another server."""
+        """Handles a new link to another node."""
 
-    def link_failed(self, peer: NodeId, trouble: str, *, is_refused: bool) -> None:
-        """Handles the loss of the link to another server, or a failed attempt to open one."""
+    def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
+        """Handles the loss of the link to another node, or a failed attempt to open one."""
 
     def peer_announced(self, hello: Hello) -> None:
-        """Handles what another server has just said of itself."""
+        """Handles what another node has just said of itself."""
 
     def peer_identified(self, peer: NodeId, data_id: str) -> None:
         """Handles the identity of a member's data directory."""
 
     def removed(self) -> None:
-        """Handles the removal of this server from the cluster."""
+        """Handles the removal of this node from the cluster."""
 
     def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
-        """Returns what another server has acknowledged to this one, if this one leads."""
+        """Returns what another node has acknowledged to this one, if this one leads."""
 
 
 class PeerLinks:
-    """All connections of one server to and from the others.
+    """All connections of one node to and from the others.
 
     Args:
-        hello: what this server says of itself; `to` and `member_since` are filled in.
-        membership: the members, as this server knows them.
-        store: remembers the origin, and the data directories of other servers.
+        hello: what this node says of itself; `to` and `member_since` are filled in.
+        membership: the members, as this node knows them.
+        store: remembers the origin, and the data directories of other nodes.
         founding: see `PeerAdmission`.
         rng: for the pauses between attempts to connect.
-        given_addresses: where other servers may listen besides, by the operator.
+        given_addresses: where other nodes may listen besides, by the operator.
         connect_address: where to connect so as to reach a listener's address; by default, there.
-        on_failure: called with an error of the store, after which this server must not go on. By
+        on_failure: called with an error of the store, after which this node must not go on. By
             default the event loop reports it.
-        tls: of this server; None for plain text.
+        tls: of this node; None for plain text.
 
     Attributes:
         has_unknown_host: set when a certificate was refused that a newer members' list may fit.
@@ -138,7 +138,7 @@ class PeerLinks:
         )
         self._store = store
         self._rng = rng
-        self._way_to = connect_address
+        self._connect_address = connect_address
         self._on_failure = on_failure
         self._listener: Listener
         self._open: set[PeerProtocol] = set()  # incoming
@@ -157,13 +157,13 @@ class PeerLinks:
             )
 
     def start(self, listener: Listener) -> None:
-        """Connects to the other servers. Only then may they connect to this one."""
+        """Connects to the other nodes. Only then may they connect to this one."""
         self._listener = listener
         self._admission.start(monotonic_us())
         self._carry_out_decisions()
 
     def incoming_protocol(self) -> asyncio.BaseProtocol:
-        """Returns the protocol for a connection that another server has opened."""
+        """Returns the protocol for a connection that another node has opened."""
         if self._handshakes is None:
             return self._new_incoming(None)
         return self._handshakes.new_protocol()
@@ -202,14 +202,14 @@ class PeerLinks:
         self._admission.members_reported(addresses, index)
 
     def end_revoked_links(self) -> None:
-        """Ends the links with servers that have shown a certificate which is revoked by now."""
+        """Ends the links with nodes that have shown a certificate which is revoked by now."""
         assert self._tls is not None
         for link in [*self._open, *self.outgoing()]:
             if link.certificate and link.certificate.serial in self._tls.contexts.revoked:
                 link.abort("its certificate was revoked")
 
     def outgoing(self) -> list[PeerProtocol]:
-        """Returns the links on which this server sends."""
+        """Returns the links on which this node sends."""
         return list(filter(None, map(self._admission.outgoing, self._connecting)))
 
     def send(self, to: NodeId, messages: list[PeerMessage]) -> None:
@@ -380,10 +380,10 @@ class PeerLinks:
         try:
             await self._open_connection(protocol, peer, address)
         except OSError as error:
-            trouble = error.strerror or str(error)
+            failure = error.strerror or str(error)
             if self._admission.incoming(peer) is not None:
                 # Such as where Debian's /etc/hosts leads the machine's own name to 127.0.1.1.
-                trouble += (
+                failure += (
                     f", though node {peer} is connected to this node: it listens elsewhere, as its "
                     "log says, or a firewall is between"
                 )
@@ -392,17 +392,17 @@ class PeerLinks:
                 await protocol.closed.wait()
             finally:
                 protocol.close()
-            trouble = protocol.trouble or "the connection was lost"
+            failure = protocol.failure or "the connection was lost"
         was_accepted = protocol.peer is not None
         if was_accepted or self._admission.attempt_failed(peer):
-            trouble = f"{address}: {trouble}"
-            self._listener.link_failed(peer, trouble, is_refused=protocol.is_refused)
+            failure = f"{address}: {failure}"
+            self._listener.link_failed(peer, failure, is_refused=protocol.is_refused)
         return was_accepted
 
     async def _open_connection(self, protocol: PeerProtocol, peer: NodeId, address: str) -> None:
-        host, port = parse_address(self._way_to(address))
+        host, port = parse_address(self._connect_address(address))
         incoming = self._admission.incoming(peer)
-        # If the name server has been silent so far, only this tells where the peer is.
+        # If the name server has been silent so far, only this shows where the peer is.
         seen_at = "" if incoming is None else incoming.host_of(address)
         found = await find(host, timeout_s=LONGEST_BACKOFF_S, seen_at=seen_at)
         loop = asyncio.get_running_loop()

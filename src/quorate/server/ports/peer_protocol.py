@@ -1,4 +1,4 @@
-"""One connection with another server: the socket and the timer around `wire.peer_link`."""
+"""One connection with another node: the socket and the timer around `wire.peer_link`."""
 
 import asyncio
 import math
@@ -50,7 +50,7 @@ class LinkOwner(Protocol):
         """Handles messages; none if a part of a large one was delivered, in either direction."""
 
     def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
-        """Handles a question about this server's clock, or an answer about the other's."""
+        """Handles a question about this node's clock, or an answer about the other's."""
 
     def carrying_changed(self, protocol: "PeerProtocol") -> None:
         """Handles the start or the end of a large message's way to the other side."""
@@ -63,18 +63,18 @@ class LinkOwner(Protocol):
 
 
 class PeerProtocol(asyncio.Protocol):
-    """One connection with another server, of either direction.
+    """One connection with another node, of either direction.
 
     Args:
-        mine: this server's hello on it.
+        mine: this node's hello on it.
         owner: receives hellos, messages and the end of the connection.
         peer_log: logs why it was refused or aborted.
         tls: None for plain text. On an incoming connection, its handshake is over.
 
     Attributes:
-        peer: the server at the other end, once it is accepted.
-        certificate: of that server, once it proves the server.
-        trouble: why the connection was refused or aborted, if it was.
+        peer: the node at the other end, once it is accepted.
+        certificate: of that node, once it proves the node.
+        failure: why the connection was refused or aborted, if it was.
         is_refused: one side does not accept the other.
         is_carrying: a large message to the other side is on its way.
         closed: set when the connection has ended.
@@ -86,7 +86,7 @@ class PeerProtocol(asyncio.Protocol):
         self.mine = mine
         self.peer: NodeId | None = None
         self.certificate: Certificate | None = None
-        self.trouble = ""
+        self.failure = ""
         self.is_refused = False
         self.is_carrying = False
         self.closed = asyncio.Event()
@@ -112,7 +112,7 @@ class PeerProtocol(asyncio.Protocol):
     # ------------------------------------------------------------------ events of the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Starts TLS or sends this server's hello, if this server has connected."""
+        """Starts TLS or sends this node's hello, if this node has connected."""
         transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._transport = transport
         self._handshake_limit = asyncio.get_running_loop().call_later(
@@ -228,7 +228,7 @@ class PeerProtocol(asyncio.Protocol):
     # ------------------------------------------------------------------ what to do with it
 
     def accept(self) -> None:
-        """Lets messages pass, after this server's hello if the other one has connected."""
+        """Lets messages pass, after this node's hello if the other one has connected."""
         assert self._connection.hello is not None
         self.peer = self._connection.hello.sender
         self._handshake_limit.cancel()
@@ -243,7 +243,7 @@ class PeerProtocol(asyncio.Protocol):
                 self._deliver(messages)
 
     def refuse(self, refusal: Refusal) -> None:
-        """Tells the other side why it is not accepted, and closes the connection."""
+        """Sends the other side the reason why it is refused, and closes the connection."""
         assert self._transport is not None
         self.is_refused = True
         self._log(f"refused: {refusal.reason}")
@@ -254,14 +254,14 @@ class PeerProtocol(asyncio.Protocol):
         self._transport.close()
 
     def dismiss(self, reason: str) -> None:
-        """Tells the other side, which was accepted, that it was removed; it has to hang up."""
+        """Reports to an accepted node that it was removed; that node closes the connection."""
         self._log(f"dismissed: {reason}")
         self._write(self._connection.dismiss(reason))
 
     def send(self, messages: list[PeerMessage]) -> None:
         """Sends messages together, or drops them if too much is unsent already."""
         assert self._transport is not None
-        if self._is_unwanted:  # this server's hello on it may be out of date
+        if self._is_unwanted:  # this node's hello on it may be out of date
             return
         buffered = self._transport.get_write_buffer_size()
         unsent = buffered + self._connection.waiting_bytes
@@ -298,12 +298,12 @@ class PeerProtocol(asyncio.Protocol):
             self._owner.carrying_changed(self)
 
     def _log(self, text: str) -> None:
-        self.trouble = text
+        self.failure = text
         self._peer_log.warn(self._address, text, asyncio.get_running_loop().time())
 
 
 def _limit_silence(connection: socket.socket) -> None:
-    """Has the kernel end a connection whose other machine is silent."""
+    """Has the kernel end a connection when the other machine is silent."""
     keep_alive(connection, idle_s=1, interval_s=1, probes=math.ceil(UNACKNOWLEDGED_S))
     if sys.platform == "linux":  # others have no such limit for one connection
         limit_ms = round(UNACKNOWLEDGED_S * 1000)

@@ -18,9 +18,9 @@ STALLED_AFTER_S = 0.1
 REFUSE_AFTER_S = 1.0
 """How long such a client waits for room in the spool. It is well below the timeouts of clients."""
 EXCUSED_S = 10.0
-"""For so long, sending counts as progress of such a client. Others may need its replies' memory.
+"""For this time, sending counts as progress of such a client. Others may need its replies' memory.
 
-The time begins anew whenever the node is slower than the client, until the spool has overflowed.
+The time begins again whenever the node is slower than the client, until the spool has overflowed.
 """
 
 
@@ -78,7 +78,7 @@ class ReadAhead:
         return buffer if self._is_direct else buffer[: max(SLICE_BYTES, self._space.share_bytes)]
 
     def receive(self, data: bytes) -> None:
-        """Takes in plain text from the socket."""
+        """Handles plain text from the socket."""
         if self._is_stalled:
             self._report_progress(len(data))
         if self._is_direct:
