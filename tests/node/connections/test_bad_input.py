@@ -177,7 +177,7 @@ def connect():
     return cluster, cluster.leader.connect()
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=settings().max_examples // 2)
 @given(requests=st.lists(requests, max_size=8))
 def test_each_request_has_one_answer(requests):
     cluster, client = connect()

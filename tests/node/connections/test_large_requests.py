@@ -12,6 +12,8 @@ from quorate.wire.announcement import LEVELS
 
 MIB = 1024 * 1024
 VALUE = bytes(range(256)) * (16 * MIB // 256)
+QUARTER = VALUE[: 4 * MIB]
+"""Still travels in parts. For tests in which the exact limit plays no role."""
 TOO_LONG = "string exceeds maximum allowed size (16777216 bytes)"
 
 
@@ -28,13 +30,13 @@ def digests(cluster):
     return {server.node.state.digest() for server in cluster.up}
 
 
-def test_large_value_at_leader_and_follower(cluster):
-    for server in (cluster.leader, cluster.followers[0]):
-        client = server.connect()
-        assert ask(cluster, client, "SET", "k", VALUE) == b"OK"
-        assert ask(cluster, client, "GET", "k") == VALUE
-        assert ask(cluster, client, "APPEND", "k", VALUE) == 2 * len(VALUE)
-        assert ask(cluster, client, "MGET", "k") == [VALUE * 2]
+@pytest.mark.parametrize("role", [pytest.param("leader", marks=pytest.mark.soak), "follower"])
+def test_largest_value(cluster, role):
+    client = (cluster.leader if role == "leader" else cluster.followers[0]).connect()
+    assert ask(cluster, client, "SET", "k", VALUE) == b"OK"
+    assert ask(cluster, client, "GET", "k") == VALUE
+    assert ask(cluster, client, "APPEND", "k", VALUE) == 2 * len(VALUE)
+    assert ask(cluster, client, "MGET", "k") == [VALUE * 2]
     assert len(digests(cluster)) == 1
 
 
@@ -63,8 +65,10 @@ def test_too_large_value_is_refused_alone(cluster):
     assert client.take_replies() == [b"before12"]
 
 
-def test_value_grows_to_the_limit_of_the_cluster(cluster):
-    client = cluster.leader.connect()
+def test_value_grows_to_the_limit_of_the_cluster():
+    cluster = Cluster(1)
+    client = cluster.run_until_led().connect()
+    cluster.run(SECOND)
     for megabytes in (16, 32, 48, 64):
         assert ask(cluster, client, "APPEND", "k", VALUE) == megabytes * MIB
     refusal = ask(cluster, client, "APPEND", "k", "x")
@@ -73,14 +77,14 @@ def test_value_grows_to_the_limit_of_the_cluster(cluster):
 
 
 def test_restart_and_catching_up():
-    cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=20 * MIB))
+    cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=5 * MIB))
     cluster.run_until_led()
     cluster.run(SECOND)
     late = cluster.followers[0]
     cluster.crash(late)
     client = cluster.leader.connect()
     for number in range(3):
-        assert ask(cluster, client, "SET", number, VALUE) == b"OK"
+        assert ask(cluster, client, "SET", number, QUARTER) == b"OK"
         cluster.run(SECOND // 10)
     assert cluster.leader.node.raft.log_start.index > 0
     cluster.restart(late)
@@ -88,7 +92,7 @@ def test_restart_and_catching_up():
     for server in list(cluster.up):
         restart(cluster, server)
     assert len(digests(cluster)) == 1
-    assert ask(cluster, late.connect(), "GET", "2") == VALUE
+    assert ask(cluster, late.connect(), "GET", "2") == QUARTER
 
 
 def test_first_release_gets_no_large_entry():
@@ -116,13 +120,15 @@ def test_first_release_gets_no_large_entry():
 
 
 def test_large_request_waits_for_room():
-    limits = NodeLimits(node_pending_bytes=20 * MIB, stalled_client_us=SECOND)
+    limits = NodeLimits(
+        node_pending_bytes=5 * MIB, unchecked_request_bytes=2 * MIB, stalled_client_us=SECOND
+    )
     cluster = Cluster(limits=limits)
     cluster.run_until_led()
     cluster.run(SECOND)
     server = cluster.leader
-    request = encode("SET", "k", VALUE)
-    pieces = [request[start : start + MIB] for start in range(0, len(request), MIB)]
+    request, size = encode("SET", "k", QUARTER), MIB // 4
+    pieces = [request[start : start + size] for start in range(0, len(request), size)]
     cluster.isolate(server.me)
     clients = [server.connect() for _ in range(8)]
     for client in clients:

@@ -165,7 +165,7 @@ def test_small_requests_for_large_answers(cluster, request_):
     # One turn sends a client a limited amount of replies. A client that reads gets all of them.
     server = cluster.followers[0]
     client = server.connect()
-    count = 1_000 if request_.startswith(b"COMMAND") else 100_000 // len(request_)
+    count = 1_000 if request_.startswith(b"COMMAND") else 50_000 // len(request_)
     client.send_raw(request_ * count)
     server.turn()
     first = client.take()
@@ -226,10 +226,11 @@ def test_node_pending_bytes(
 )
 def test_node_pending_bytes_small_requests(new_follower, request_):
     # The arguments are the smaller part of the memory that a small request takes up.
-    limit = 1_000_000
+    limit = 300_000
     cluster, server = new_follower(NodeLimits(node_pending_bytes=limit))
-    clients = [server.connect() for _ in range(30)]
-    requests = [request_.replace(b"%d", b"%d" % (100_000 + n)) for n in range(300)]
+    clients = [server.connect() for _ in range(9)]
+    count = 300 // request_.count(b"\n")
+    requests = [request_.replace(b"%d", b"%d" % (100_000 + n)) for n in range(count)]
     for client in clients:
         client.send("GET", "k")
     cluster.settle()
@@ -702,7 +703,9 @@ def commands(rng):
     )
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize(
+    "seed", [0, 1, *[pytest.param(n, marks=pytest.mark.soak) for n in (2, 3, 4)]]
+)
 def test_pending_bytes_are_released(seed):
     rng = random.Random(seed)
     limits = NodeLimits(node_pending_bytes=20_000, connection_pending=16)

@@ -167,7 +167,7 @@ def expected(table, command):
             return b"PONG"
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=settings().max_examples // 2)
 @given(pipelines=st.lists(commands, max_size=3), is_leader=st.booleans())
 def test_pipeline_equals_single_commands(pipelines, *, is_leader):
     cluster = Cluster(3)

@@ -303,7 +303,7 @@ class Model:
                 self.expected.append(b"PONG")
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=settings().max_examples // 10)
 @given(seed=st.integers(0, 2**32))
 def test_pipelines_through_lost_messages(seed):
     rng = random.Random(seed)

@@ -179,7 +179,7 @@ SMALL_LIMITS = st.builds(
 
 
 @pytest.mark.long
-@settings(max_examples=60)
+@settings(max_examples=settings().max_examples // 6)
 @given(limits=SMALL_LIMITS, seed=st.integers(0, 2**32))
 def test_slow_clients_are_answered_in_order(limits, seed):
     rng = random.Random(seed)

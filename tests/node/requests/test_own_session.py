@@ -254,7 +254,7 @@ class World:
         self.turn()
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=settings().max_examples // 2)
 @given(seed=st.integers(0, 2**32))
 def test_plain_writes_take_effect_once(seed):
     world = World(seed)

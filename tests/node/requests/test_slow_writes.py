@@ -1,11 +1,33 @@
 """Other clients go on between slow writes, and writes that wait keep their order."""
 
 import pytest
-from tests.node.cluster import SECOND, encode
+from tests.node.cluster import SECOND, Cluster, encode
 
 SLOW = ("EVAL", "for i = 1, 2500 do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')", 0)
 QUICK = ("EVAL", "return redis.call('GET', 'n')", 0)
 COUNT = ("EVAL", "return redis.call('INCR', 'n')", 0)
+
+in_each_role_and_form = pytest.mark.parametrize(
+    ("role", "form"),
+    [
+        ("leader", "pipeline"),
+        ("follower", "clients"),
+        ("leader", "transactions"),
+        ("follower", "once"),
+        pytest.param("follower", "pipeline", marks=pytest.mark.soak),
+        pytest.param("leader", "clients", marks=pytest.mark.soak),
+        pytest.param("follower", "transactions", marks=pytest.mark.soak),
+        pytest.param("leader", "once", marks=pytest.mark.soak),
+    ],
+)
+
+
+@pytest.fixture
+def single():
+    """A cluster of one node, which executes each slow write only once."""
+    cluster = Cluster(1)
+    cluster.run_until_led()
+    return cluster
 
 
 def ask(cluster, client, *words):
@@ -20,8 +42,7 @@ def sending(server, data):
     return client
 
 
-@pytest.mark.parametrize("form", ["pipeline", "clients", "transactions", "once"])
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@in_each_role_and_form
 def test_others_pass_slow_scripts(cluster, role, form):
     server = cluster.leader if role == "leader" else cluster.followers[0]
     other = server.connect()
@@ -41,21 +62,21 @@ def test_others_pass_slow_scripts(cluster, role, form):
 
 
 @pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL"])
-def test_quick_script_is_paced_when_it_gets_many_arguments(cluster, name):
+def test_quick_script_is_throttled_when_it_gets_many_arguments(single, name):
     """After small batches, large ones were applied in one entry, which caused an election."""
     body = "for _ in ipairs(ARGV) do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')"
     library = f"#!lua name=batches\nredis.register_function('batch', function(_, ARGV) {body} end)"
-    other = cluster.leader.connect()
-    ask(cluster, other, "FUNCTION", "LOAD", library)
-    sha = ask(cluster, other, "SCRIPT", "LOAD", body)
+    other = single.leader.connect()
+    ask(single, other, "FUNCTION", "LOAD", library)
+    sha = ask(single, other, "SCRIPT", "LOAD", body)
     call = (name, {"EVAL": body, "EVALSHA": sha, "FCALL": "batch"}[name], 0)
-    sending(cluster.leader, encode(*call, "job") * 40)
-    cluster.settle()
-    first = cluster.leader.node.state.last_applied
-    large = sending(cluster.leader, encode(*call, *["job"] * 2_500) * 6)
-    cluster.settle()
+    sending(single.leader, encode(*call, "job") * 40)
+    single.settle()
+    first = single.leader.node.state.last_applied
+    large = sending(single.leader, encode(*call, *["job"] * 2_500) * 6)
+    single.settle()
     assert large.take_replies() == [*range(41, 47)]
-    assert cluster.leader.node.state.last_applied - first >= 6
+    assert single.leader.node.state.last_applied - first >= 6
 
 
 def test_quick_scripts_share_entries_and_keep_their_order(cluster):
@@ -101,8 +122,7 @@ def forms(session, call, count):
     }
 
 
-@pytest.mark.parametrize("form", ["pipeline", "clients", "transactions", "once"])
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@in_each_role_and_form
 def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form):
     """Its data made it slow. Fifty runs in one entry took 1.8 s, and caused an election."""
     server = cluster.leader if role == "leader" else cluster.followers[0]
@@ -120,16 +140,16 @@ def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form
 
 
 @pytest.mark.parametrize("form", ["pipeline", "once"])
-def test_slow_writes_on_collections_are_spread_over_entries(cluster, form):
-    other = cluster.leader.connect()
-    ask(cluster, other, "ZADD", "z", *[word for n in range(8_000) for word in (n, n)])
-    session = ask(cluster, other, "QUORATE.SESSION")
-    first = cluster.leader.node.state.last_applied
+def test_slow_writes_on_collections_are_spread_over_entries(single, form):
+    other = single.leader.connect()
+    ask(single, other, "ZADD", "z", *[word for n in range(8_000) for word in (n, n)])
+    session = ask(single, other, "QUORATE.SESSION")
+    first = single.leader.node.state.last_applied
     (chunk,) = forms(session, ("ZUNIONSTORE", "copy", 1, "z"), 12)[form]
-    client = sending(cluster.leader, chunk)
-    cluster.run(SECOND)
+    client = sending(single.leader, chunk)
+    single.run(SECOND)
     assert client.take_replies() == [8_000] * 12
-    assert cluster.leader.node.state.last_applied - first >= 4
+    assert single.leader.node.state.last_applied - first >= 4
 
 
 ENDLESS = ("EVAL", "while true do end", 0)
@@ -156,11 +176,11 @@ def test_lower_ceiling_passes_the_slow_scripts_of_many_clients(cluster):
     assert ["max-work-ms 10" in error for error in errors] == [False] + [True] * 5
 
 
-def test_others_pass_slow_commands_on_collections(cluster):
-    other = cluster.leader.connect()
-    ask(cluster, other, "ZADD", "z", *[word for n in range(3_000) for word in (n, n)])
-    sending(cluster.leader, (encode("ZUNIONSTORE", "copy", 1, "z") + encode("INCR", "n")) * 12)
-    assert ask(cluster, other, "INCR", "n") <= 2
+def test_others_pass_slow_commands_on_collections(single):
+    other = single.leader.connect()
+    ask(single, other, "ZADD", "z", *[word for n in range(3_000) for word in (n, n)])
+    sending(single.leader, (encode("ZUNIONSTORE", "copy", 1, "z") + encode("INCR", "n")) * 12)
+    assert ask(single, other, "INCR", "n") <= 2
 
 
 def test_commands_that_have_been_quick_are_not_throttled(cluster):

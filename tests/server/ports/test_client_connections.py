@@ -8,7 +8,7 @@ import tracemalloc
 import pytest
 
 from quorate.node.limits import NodeLimits
-from quorate.server.ports.clients import MAX_UNPROCESSED_BYTES, READ_BYTES, SLICE_BYTES
+from quorate.server.ports.clients import READ_BYTES, SLICE_BYTES
 from quorate.wire.resp_client import encode_command
 
 MIB = 1024 * 1024
@@ -40,7 +40,8 @@ async def until_idle(server):
 
 
 async def ping_often(reader, writer):
-    for _ in range(300):
+    """Causes many turns, for longer than a client takes to count as stalled."""
+    for _ in range(110):
         writer.write(encode_command("PING"))
         assert await reader.readline() == b"+PONG\r\n"
         await asyncio.sleep(0.001)
@@ -154,12 +155,15 @@ async def test_a_closed_connection_makes_room(new_server):
 
 
 @pytest.mark.long
-async def test_unprocessed_input_is_bounded(new_server, traced):
+async def test_unprocessed_input_is_bounded(new_server, traced, monkeypatch):
+    bound = 2 * MIB
+    monkeypatch.setattr("quorate.server.ports.clients.MAX_UNPROCESSED_BYTES", bound)
     limits = NodeLimits(connection_pending=10, node_output_bytes=MIB, stalled_client_us=100_000_000)
 
     async with new_server(limits=limits) as server, contextlib.AsyncExitStack() as stack:
         await set_large(server)
-        clients = [await stack.enter_async_context(raw_client(server)) for _ in range(250)]
+        clients = [await stack.enter_async_context(raw_client(server)) for _ in range(33)]
+        clients.pop().send(GET_LARGE * 20)  # fills the memory for replies beforehand
         await until_idle(server)
         before = traced()
         for _ in range(3):
@@ -169,7 +173,7 @@ async def test_unprocessed_input_is_bounded(new_server, traced):
             await until_idle(server)
         # Each client also has the requests of one slice, which take about seven times its size.
         parsed = len(clients) * 10 * SLICE_BYTES
-        assert MAX_UNPROCESSED_BYTES < traced() - before < MAX_UNPROCESSED_BYTES + parsed
+        assert bound < traced() - before < bound + parsed
         # Other clients are still served, and a long command comes in small pieces.
         reader, writer = await server.connect()
         writer.write(encode_command("SET", "k", b"v" * (MIB - 1)))

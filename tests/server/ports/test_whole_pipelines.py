@@ -66,7 +66,8 @@ async def test_the_input_of_a_lost_client_is_dropped(new_server):
 
 
 @pytest.mark.long
-async def test_beyond_the_limit_each_command_is_refused(new_server):
+async def test_beyond_the_limit_each_command_is_refused(new_server, monkeypatch):
+    monkeypatch.setattr(read_ahead, "REFUSE_AFTER_S", 0.1)
     limits = NodeLimits(node_output_bytes=8 * MIB, node_spool_bytes=MIB)
     async with new_server(limits=limits) as server, raw_client(server) as client:
         await send(client, pipeline() + encode_command("SET", "k", "v"))
