@@ -17,7 +17,7 @@ import msgspec
 import psutil  # type: ignore[import-untyped]
 
 from quorate.codec.batch import OpenSession, Submission
-from quorate.kv.formats.level1 import Put
+from quorate.kv.formats.short_writes import Put
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
 from quorate.replica.sessions import SessionTable

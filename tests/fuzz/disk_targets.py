@@ -30,7 +30,7 @@ from quorate.codec import crc32c
 from quorate.codec.batch import OpenSession, Operation, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.kv.errors import MalformedError
-from quorate.kv.formats.level1 import Put
+from quorate.kv.formats.short_writes import Put
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.raft.entry import Entry, EntryKind

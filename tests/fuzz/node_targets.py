@@ -17,7 +17,7 @@ from tests.node.cluster import SECOND, Client, Cluster, Packet
 from quorate.codec.batch import OpenSession, Operation, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
-from quorate.kv.formats.level1 import Append, Delete, Put, PutMany
+from quorate.kv.formats.short_writes import Append, Delete, Put, PutMany
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.configuration import NodeId, configuration_of
 from quorate.raft.entry import Entry, EntryKind

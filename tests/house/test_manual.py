@@ -11,7 +11,7 @@ from scripts.reference import limits
 from quorate.client.core.errors import exception_of
 from quorate.codec.batch import Refusal, Submission, encode_batch
 from quorate.codec.log import WriteRecord, encode_record
-from quorate.kv.formats.level1 import Put
+from quorate.kv.formats.short_writes import Put
 from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind

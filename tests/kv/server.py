@@ -2,7 +2,7 @@
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.formats import level1
+from quorate.kv.formats import short_writes
 from quorate.kv.formats.entries import (
     LoggedCommand,
     Transaction,
@@ -42,7 +42,7 @@ class Server:
         self.enter()
         encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         if COMMANDS[encoded[0]].level == 1 and database == 0 and not has_options(encoded):
-            return decode_reply(self.machine.apply(level1.encode_command(encoded)))
+            return decode_reply(self.machine.apply(short_writes.encode_command(encoded)))
         return decode_reply(
             self.machine.apply(encode_request(LoggedCommand(database, "", encoded)))
         )

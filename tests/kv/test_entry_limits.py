@@ -18,7 +18,7 @@ from quorate.kv.formats.entries import (
     encode_reply,
     encode_request,
 )
-from quorate.kv.formats.level1 import encode_command
+from quorate.kv.formats.short_writes import encode_command
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.kv.writes import decode_long_write
 from quorate.protocol.replies import OK, ErrorReply, Shape, Shaped

@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from tests.kv.like_redis.test_strings import commands, keys, run
 from tests.kv.server import Server
 
-from quorate.kv.commands.strings import bits
-from quorate.kv.transaction_budget import MAX_REPLY_BYTES, MAX_WORK
+from quorate.kv.old_levels.caps import MAX_BIT_BYTES, MAX_REPLY_BYTES
+from quorate.kv.old_levels.transactions import MAX_WORK
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 
@@ -72,10 +72,10 @@ def test_limit_on_work_of_level_6():
 
 def test_limit_on_work_with_bits():
     server = Server(6, max_value_bytes=MAX_WORK)
-    server.write("SETRANGE", "k", bits.MAX_WORK // 2, b"\x01")
-    refusal = f"this looks at {bits.MAX_WORK + 2} bytes, and at most {bits.MAX_WORK} are allowed"
+    server.write("SETRANGE", "k", MAX_BIT_BYTES // 2, b"\x01")
+    refusal = f"this looks at {MAX_BIT_BYTES + 2} bytes, and at most {MAX_BIT_BYTES} are allowed"
     assert server.write("BITOP", "OR", "new", "k", "k").text == refusal
-    server.write("SETRANGE", "k", bits.MAX_WORK + 1, b"\x01")
+    server.write("SETRANGE", "k", MAX_BIT_BYTES + 1, b"\x01")
     assert server.read("BITCOUNT", "k").text == refusal
     assert server.read("BITCOUNT", "k", 2, -1) == 2
 

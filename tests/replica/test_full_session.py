@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.codec.batch import OpenSession, Refusal, Submission, encode_batch
-from quorate.kv.formats.level1 import encode_command
+from quorate.kv.formats.short_writes import encode_command
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.records import LevelChange

@@ -13,7 +13,7 @@ from quorate.codec.batch import (
 )
 from quorate.codec.errors import DecodeError
 from quorate.kv.formats.entries import OK_REPLY
-from quorate.kv.formats.level1 import Append, Delete, Put
+from quorate.kv.formats.short_writes import Append, Delete, Put
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
 from quorate.raft.entry import Entry, EntryKind

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.kv.formats import level1
+from quorate.kv.formats import short_writes
 from quorate.replica.replica import Replica
 from quorate.testing.simulator.checks.invariants import Invariants
 from quorate.testing.simulator.errors import InvariantError
@@ -28,7 +28,7 @@ def test_the_nodes_find_a_planted_divergence(monkeypatch, key, alarm):
 
     def change_a_value_on_node_1(self, now):
         if self.raft.me == 1 and not self.jobs.is_busy and self.state.last_applied > 3:
-            self.state.machine.apply(level1.encode_command([b"SET", key, b"wrong"]))
+            self.state.machine.apply(short_writes.encode_command([b"SET", key, b"wrong"]))
         return take_reports(self, now)
 
     monkeypatch.setattr(Replica, "take_reports", change_a_value_on_node_1)

@@ -9,8 +9,9 @@ from pathlib import Path
 import msgspec
 
 from quorate.kv.formats.entries import LoggedCommand, Transaction
+from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.transactions import TRANSACTED
-from quorate.kv.writes import FirstWrite, as_request, decode_write
+from quorate.kv.writes import as_request, decode_write
 from quorate.replica.failures import ApplyError, Place
 
 PAGE = "docs/operate/failing-command.md"
@@ -44,7 +45,7 @@ def recover_command(data_dir: Path | str, node: int, places: Iterable[Place]) ->
 
 def _describe_command(command: bytes) -> str:
     write = decode_write(command)
-    if isinstance(write, FirstWrite):
+    if isinstance(write, ShortWrite):
         write = as_request(write)
     if isinstance(write, LoggedCommand):
         return f"{_name(write.arguments)}{_keys([write.arguments])} in database {write.database}"

@@ -19,7 +19,7 @@ class CommandError(Exception):
 
 
 class TooMuchWorkError(CommandError):
-    """A command would take more steps than are left; see `Call.spend`."""
+    """A command would take more steps than are left; see `Context.spend`."""
 
 
 _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."

@@ -1,7 +1,8 @@
-"""The state machine of a Quorate server: it executes commands on the keyspace.
+"""The state machine of a Quorate node: it executes commands on the keyspace.
 
 Its state depends only on the entries that were applied. Each entry is executed by the rules of the
-level in force there, so that old entries keep their meaning. Level 1 is in `level1`.
+level in force there, so that old entries keep their meaning. The rules that only old levels have
+are in `old_levels`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -9,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv import transaction_budget, transactions
+from quorate.kv import transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
@@ -21,11 +22,12 @@ from quorate.kv.data.keyspace import (
     Keyspace,
 )
 from quorate.kv.errors import CommandError, out_of_memory
-from quorate.kv.formats import level1
+from quorate.kv.formats import short_writes
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.formats.entries import (
     DROPPED_REPLY,
     LONG_WRITE_BYTES,
+    MALFORMED_REPLY,
     OK_REPLY,
     ChosenSetting,
     LoggedCommand,
@@ -38,11 +40,14 @@ from quorate.kv.formats.entries import (
     Watched,
     encode_reply,
 )
+from quorate.kv.formats.short_writes import Append, Put, ShortWrite
+from quorate.kv.old_levels import caps, level1
+from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.query import Figures, Query
 from quorate.kv.table.access import categories_of
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
-from quorate.kv.writes import AnyWrite, FirstWrite, as_request, decode_long_write, decode_write
+from quorate.kv.writes import AnyWrite, as_request, decode_long_write, decode_write
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.slices import pause_point
@@ -51,7 +56,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
-_WORDS_FREED_AT_ONCE: Final = 50_000
+_ARGUMENTS_FREED_AT_ONCE: Final = 50_000
 
 
 class KeyValueMachine:
@@ -121,7 +126,9 @@ class KeyValueMachine:
     @property
     def stored_reply_bytes(self) -> int | None:
         """See `LeveledMachine`. The longest reply fits, also after others had to go."""
-        return None if self._level < Since.WORK_CEILING else self._keyspace.max_reply_bytes // 4 * 5
+        return (
+            None if self._level < Since.FITTED_MEMORY else self._keyspace.max_reply_bytes // 4 * 5
+        )
 
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply. Never raises.
@@ -135,9 +142,9 @@ class KeyValueMachine:
         try:
             decoded = decode_write(command) if is_short else decode_long_write(command)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return level1.MALFORMED  # not the decoder's text, which may differ between its versions
+            return MALFORMED_REPLY  # not the decoder's text, which may differ between its versions
         if (
-            type(decoded) is level1.Put
+            type(decoded) is Put
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
@@ -177,21 +184,21 @@ class KeyValueMachine:
         if isinstance(write, ProposeMaxMemory):
             return self._take_default_max_memory(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
-            return level1.apply(write, self._keyspace)
+            return short_writes.apply(write, self._keyspace)
         return self._execute(as_request(write), size)
 
-    def _needs_no_checks(self, write: FirstWrite, size: int) -> bool:
-        """Whether a write of level 1 can reach no limit on work or memory; if so, counts it."""
+    def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
+        """Whether a short write can reach no limit on work or memory; if so, counts it."""
         if self._level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
-        if size > _FEW_KEYS_BYTES or isinstance(write, level1.Append) or self._keyspace.is_full:
+        if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
             return False
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True
 
     def _change_users(self, change: UserChange) -> bytes:
         if self._level < Since.USERS:
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         users, reply = apply_change(self.users, change)
         if users != self.users:
             self._set_users(msgspec.structs.replace(users, index=self._context.index))
@@ -199,9 +206,9 @@ class KeyValueMachine:
 
     def _change_setting(self, change: ChosenSetting) -> bytes:
         if self._level < (
-            Since.COLLECTIONS if isinstance(change, SetMaxMemory) else Since.WORK_CEILING
+            Since.MAX_MEMORY if isinstance(change, SetMaxMemory) else Since.WORK_CEILING
         ):
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
         if isinstance(change, SetMaxWork):
             self._keyspace.max_work_ms = change.time_ms
@@ -210,14 +217,14 @@ class KeyValueMachine:
             self._report_settings()
         else:
             self._keyspace.max_memory = change.size
-            self._keyspace.is_max_memory_chosen = self._level >= Since.WORK_CEILING
+            self._keyspace.is_max_memory_chosen = self._level >= Since.FITTED_MEMORY
             self._keyspace.is_max_memory_proposed = False
         return OK_REPLY
 
     def _take_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
         keyspace = self._keyspace
-        if self._level < Since.WORK_CEILING:
-            return level1.MALFORMED
+        if self._level < Since.FITTED_MEMORY:
+            return MALFORMED_REPLY
         is_of_earlier_level = keyspace.max_memory > 0 and not keyspace.is_max_memory_proposed
         if keyspace.is_max_memory_chosen or is_of_earlier_level:
             return encode_reply(0)
@@ -242,7 +249,6 @@ class KeyValueMachine:
         context = self._context
         context.database = self._keyspace.databases[database]
         context.time_ms = self._keyspace.clock.now_ms
-        context.max_reply_bytes = transaction_budget.MAX_REPLY_BYTES
         context.position = self._position = self._position + 1
         return context
 
@@ -253,11 +259,11 @@ class KeyValueMachine:
         try:
             commands = transactions.commands_of(calls, self._level)
         except msgspec.DecodeError:
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         if commands is None or self._level < Since.TRANSACTIONS:
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         if any(each.database >= DATABASES for each in watched):
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         self._context.check_permission = None
         if self._must_check(user):
             sender = self.users.find(user)
@@ -269,23 +275,14 @@ class KeyValueMachine:
             self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
         if watched and transactions.is_outdated(watched, keyspace):
             return encode_reply(NULL_ARRAY)
-        if self._level < Since.WORK_CEILING:
-            return encode_reply(self._execute_each(calls))
+        if self._level < Since.LONG_TRANSACTIONS:
+            return encode_reply(self._execute_in_budget(calls))
         has_scripts = any(command.is_scripting for command in commands)
         return encode_reply(self._execute_all(calls, has_scripts=has_scripts), cuts_arrays=True)
 
-    def _execute_each(self, calls: transactions.Calls) -> Reply:
-        """Executes the commands of a transaction, up to level 6."""
-        budget = transaction_budget.Budget()
-        replies: list[Reply] = []
-        for database, arguments in calls:
-            command = transactions.TRANSACTED[arguments[0]]
-            replies.append(
-                transaction_budget.execute(self._begin(database), command, arguments, budget)
-            )
-            self._keyspace.free_excess()
-            pause_point()
-        return replies
+    def _execute_in_budget(self, calls: transactions.Calls) -> Reply:
+        budget, commands = TransactionBudget(), transactions.TRANSACTED
+        return [budget.execute(self._begin(db), commands[call[0]], call) for db, call in calls]
 
     def _execute_all(self, calls: transactions.Calls, *, has_scripts: bool) -> Reply:
         """Executes the commands of a transaction, and undoes all of them at a limit."""
@@ -314,37 +311,35 @@ class KeyValueMachine:
         arguments, keyspace = request.arguments, self._keyspace
         command = COMMANDS.get(arguments[0]) if arguments else None
         if command is None or command.level > self._level or self._level < Since.LOGGED_COMMANDS:
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         try:
             context = self._begin(request.database)
         except IndexError:
-            return level1.MALFORMED
+            return MALFORMED_REPLY
         context.check_permission = None
         if self._must_check(request.user):
             context.check_permission = check = self.users.find(request.user).check
             check(command, arguments)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
-        counts_all_work = self._level >= Since.WORK_CEILING
-        if counts_all_work:
-            context.spend_always(
-                COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP
-            )
-            context.max_reply_bytes = keyspace.max_reply_bytes
-        elif command.counts_own_work:
-            context.max_reply_bytes = LARGEST_VALUE_BYTES
+        context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
+        context.max_reply_bytes = caps.max_reply_bytes(context, command)
         reply = command.execute_in_entry(context, arguments)
-        while len(arguments) > _WORDS_FREED_AT_ONCE:
-            del arguments[-_WORDS_FREED_AT_ONCE:]
+        while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
+            del arguments[-_ARGUMENTS_FREED_AT_ONCE:]
             pause_point()
         if type(reply) is int:
             return _encode(reply)
-        return OK_REPLY if reply is OK else encode_reply(reply, cuts_arrays=counts_all_work)
+        if reply is OK:  # this and the above save a call
+            return OK_REPLY
+        return encode_reply(reply, cuts_arrays=self._level >= Since.REPLY_PARTS)
 
     def _count_steps(self, steps: int) -> None:
         """Adds the work of the last command or transaction to that of its entry."""
         self.entry_steps += steps
-        self.is_entry_spent = self.entry_steps >= ENTRY_STEPS and self._level >= Since.COLLECTIONS
+        self.is_entry_spent = (
+            self.entry_steps >= ENTRY_STEPS and self._level >= Since.ENTRY_WORK_LIMIT
+        )
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""
@@ -425,7 +420,7 @@ class KeyValueMachine:
         if self._level < Since.LOGGED_COMMANDS:
             return level1.snapshot(self._keyspace)
         return sections.snapshot(
-            self._keyspace, self.users, cuts_strings=self._level >= Since.WORK_CEILING
+            self._keyspace, self.users, cuts_strings=self._level >= Since.STRING_PARTS
         )
 
     def restore(self, section: bytes) -> None:

@@ -1,9 +1,9 @@
 """Transactions: commands that are executed at one instant, if no watched key has changed.
 
 A transaction is one command of the log, so it is executed as a whole or not at all. As in Redis, a
-command that fails changes nothing, and the others take effect all the same. From level 7 on, a
-transaction that reaches the ceiling on work or the margin of `maxmemory` is undone, and so is one
-with a script that is undone. `transaction_budget` has the limits of earlier levels.
+command that fails changes nothing, and the others take effect all the same. A transaction that
+reaches the ceiling on work or the margin of `maxmemory` is undone, and so is one with a script that
+is undone. `old_levels.transactions` has the limits of earlier levels.
 """
 
 from collections.abc import Iterable
@@ -29,7 +29,7 @@ TRANSACTED: Final[dict[bytes, Command]] = COMMANDS | CONSTANTS.commands
 """The commands that a transaction may have, by name in capitals."""
 
 Calls = Iterable[tuple[int, list[bytes]]]
-"""The database and the words of each command. Many come with pause points between them."""
+"""The database and the arguments of each command. Many come with pause points between them."""
 
 
 def commands_of(calls: Calls, level: int) -> set[Command] | None:
@@ -66,7 +66,7 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
 
 
 class Execution:
-    """The commands of one transaction, from level 7 on. The keyspace is recording.
+    """The commands of one transaction. The keyspace is recording.
 
     Args:
         max_reply_bytes: a command fails if the replies would have more together. Errors cannot be
@@ -85,7 +85,7 @@ class Execution:
             CommandError: the transaction has to be undone.
         """
         command = TRANSACTED[arguments[0]]
-        context.spend_always(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
+        context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
         context.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
         try:
             reply = self._run(context, command, arguments)
@@ -106,7 +106,7 @@ class Execution:
         if reply is OK or reply is None or type(reply) is int:
             return reply
         size = reply_bytes(reply, counts_all=True)
-        context.spend_always(size // COPIED_PER_STEP)
+        context.spend(size // COPIED_PER_STEP)
         if not command.is_write:  # writes check before they change anything
             context.check_reply(size)
         self._reply_bytes += size
@@ -115,7 +115,7 @@ class Execution:
     def _count_failure(self, context: Context, error: CommandError) -> ErrorReply:
         reply = ErrorReply(error.code, error.text)
         size = reply_bytes(reply, counts_all=True)
-        context.spend_always(_FAILURE_STEPS + size // COPIED_PER_STEP)
+        context.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
         self._reply_bytes += size
         if reply != self._last_error:  # equal ones share their memory
             self._last_error = reply

@@ -2,7 +2,7 @@
 
 A step is about 0.1 microseconds of the compiled core. From level 7 on all work is counted, and one
 ceiling, which belongs to the cluster, holds for a command, a script or a transaction. Levels 5 and
-6 count only some work, against `LEVEL_5_MAX_STEPS`.
+6 count only some work, against `FIXED_MAX_STEPS`.
 """
 
 from typing import Final
@@ -22,8 +22,8 @@ ARGUMENT_STEPS: Final = 2
 """Every command costs these, and the copies of its arguments and its reply."""
 
 ENTRY_STEPS: Final = 250_000
-"""After this much work, the other commands of an entry are postponed. It is part of level 5."""
-LEVEL_5_MAX_STEPS: Final = 2_000_000
+"""After this much work, the other commands of an entry are postponed. It belongs to level 5."""
+FIXED_MAX_STEPS: Final = 2_000_000
 
 TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
 """Stands in the text of every error that the ceiling has caused."""

@@ -8,7 +8,7 @@ import msgspec
 from quorate.kv.acl.user_changes import UserChange
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats import level1
+from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
 from quorate.kv.formats.entries import (
     LoggedCommand,
@@ -18,18 +18,18 @@ from quorate.kv.formats.entries import (
     Transaction,
     encode_request,
 )
+from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
-FirstWrite = level1.Put | level1.Append | level1.Delete | level1.PutMany
-AnyWrite = FirstWrite | LoggedCommand | Transaction | LongTransaction | UserChange | Setting
+AnyWrite = ShortWrite | LoggedCommand | Transaction | LongTransaction | UserChange | Setting
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    FirstWrite | LoggedCommand | Transaction | UserChange | Setting
+    ShortWrite | LoggedCommand | Transaction | UserChange | Setting
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
-    FirstWrite | LongRequest | LongTransaction | UserChange | Setting
+    ShortWrite | LongRequest | LongTransaction | UserChange | Setting
 ).decode
 
 
@@ -56,16 +56,16 @@ def encode_write(command: Command, arguments: list[bytes], database: int, user: 
         return encode_request(LoggedCommand(database, user, arguments))
     # The same bytes at every level: a client may repeat a write after the level was raised, and its
     # session knows the write by them.
-    return level1.encode_command(arguments)
+    return short_writes.encode_command(arguments)
 
 
-def as_request(write: FirstWrite) -> LoggedCommand:
-    """Returns a write of level 1 with the words that its client sent."""
-    if isinstance(write, level1.Put):
+def as_request(write: ShortWrite) -> LoggedCommand:
+    """Returns a short write with the arguments that its client sent."""
+    if isinstance(write, short_writes.Put):
         arguments = [b"SET", write.key, write.value]
-    elif isinstance(write, level1.Append):
+    elif isinstance(write, short_writes.Append):
         arguments = [b"APPEND", write.key, write.arg]
-    elif isinstance(write, level1.Delete):
+    elif isinstance(write, short_writes.Delete):
         arguments = [b"DEL", *write.keys]
     else:
         arguments = [b"MSET"]

@@ -49,12 +49,16 @@ class Since:
 
     WORK_CEILING: Final = 7
     """All work is counted, and `max-work-ms` replaces the caps of single commands."""
+    REPLY_LIMIT: Final = 7
+    """Every command checks the size of its reply before it makes the reply."""
     LONG_TRANSACTIONS: Final = 7
     """Memory and work limit a transaction, not its length, and it is undone at a limit."""
     MEMORY_MARGIN: Final = 7
     """No command takes the data beyond a margin above `maxmemory`."""
     FITTED_MEMORY: Final = 7
     """`maxmemory` has a default from the nodes' memory, and the limits on replies follow it."""
+    REPLY_PARTS: Final = 7
+    """A session stores a long array in parts."""
     STRING_PARTS: Final = 7
     """A snapshot holds a long string in parts."""
     DATE_CORRECTION: Final = 7

@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND, Cluster, Packet
 
 from quorate.admin.compare_result import RoundResult
 from quorate.admin.errors import CommandFailure
-from quorate.kv.formats import level1
+from quorate.kv.formats import short_writes
 from quorate.node.cluster.comparison.report import Report, Verdict, encode_report
 from quorate.protocol.comparison_status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
@@ -32,7 +32,7 @@ def ask(cluster, *words, at=None):
 
 def spoil(server, value=b"wrong"):
     """Changes a key on one node, without the log."""
-    server.node.state.machine.apply(level1.encode_command([b"SET", b"key", value]))
+    server.node.state.machine.apply(short_writes.encode_command([b"SET", b"key", value]))
 
 
 def comparison(server):

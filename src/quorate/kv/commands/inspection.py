@@ -4,17 +4,14 @@ Their replies follow from the values alone, so that they are the same on every s
 those of a Redis with default settings, as programs expect them, and not how Quorate keeps values.
 """
 
-from itertools import islice
-
 from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.list_value import List
-from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels.memory_usage import sampled_memory
 from quorate.kv.table.access import ANY
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -31,11 +28,7 @@ _MAX_LISTPACK = 512
 _MAX_LISTPACK_VALUE = 64
 _MAX_LISTPACK_BYTES = 8192
 _LISTED_BYTES = 2
-_FIELD_BYTES = 110
 _MEMBER_STEPS = 6
-_SAMPLES = 5
-MAX_SAMPLES = 1_000
-"""`MEMORY USAGE` looks at no more fields, for others wait meanwhile."""
 
 _OBJECT_HELP = {
     "ENCODING <key>": (
@@ -48,7 +41,7 @@ _MEMORY_HELP = {
 }
 
 
-def inspected_members(value: Value | None) -> int:
+def _inspected_members(value: Value) -> int:
     """Returns how many members `OBJECT ENCODING` looks at; 0 if the size decides alone."""
     if not isinstance(value, Keyed) or len(value) > _MAX_LISTPACK:
         return 0
@@ -65,7 +58,7 @@ def _encoding(value: Value) -> bytes:
         return b"listpack" if is_small else b"quicklist"
     assert isinstance(value, Keyed)
     large = b"skiplist" if isinstance(value, SortedSet) else b"hashtable"
-    if not inspected_members(value):
+    if not _inspected_members(value):
         return large
     arguments = value.names()
     if isinstance(value, Set) and all(map(is_integer, arguments)):
@@ -77,15 +70,6 @@ def _encoding(value: Value) -> bytes:
     if max(map(len, arguments)) > _MAX_LISTPACK_VALUE:
         return large
     return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
-
-
-def _sampled_memory(key: bytes, value: Value, samples: int) -> int:
-    """Returns the reply to `MEMORY USAGE` before level 5, by some fields if it is a hash."""
-    if not isinstance(value, Hash):
-        return KEY_BYTES + len(key) + len(value)
-    fields = value.members if isinstance(value.members, HashedDict) else HashedDict(value.members)
-    sizes = [len(field) + len(content) for _, field, content in islice(fields.items(), samples)]
-    return KEY_BYTES + len(key) + len(value) * (_FIELD_BYTES + sum(sizes) // len(sizes))
 
 
 def _unknown(command: str, word: bytes) -> CommandError:
@@ -115,7 +99,7 @@ def object_(context: Context, subcommand: bytes, *keys: bytes) -> Reply:
     if value is None:
         return None
     if name == b"ENCODING":
-        context.spend(_MEMBER_STEPS * inspected_members(value))
+        context.spend(_MEMBER_STEPS * _inspected_members(value))
         return _encoding(value)
     if name == b"REFCOUNT":
         return 1
@@ -139,15 +123,13 @@ def memory(context: Context, subcommand: bytes, *arguments: bytes) -> Reply:
     if not arguments:
         raise CommandError("wrong number of arguments for 'memory|usage' command")
     key, *options = arguments
-    samples = _SAMPLES
+    samples = None
     if options:
         if len(options) != 2 or options[0].upper() != b"SAMPLES":
             raise CommandError("syntax error")
         samples = parse_integer(options[1])
         if samples < 0:
             raise CommandError("syntax error")
-        samples = min(samples or MAX_SAMPLES, MAX_SAMPLES)
-    if context.level >= Since.COLLECTIONS:
-        return context.database.size_of(key)
-    value = context.database.get(key)
-    return None if value is None else _sampled_memory(key, value, samples)
+    if context.level < Since.MAX_MEMORY:
+        return sampled_memory(context.database, key, samples)
+    return context.database.size_of(key)

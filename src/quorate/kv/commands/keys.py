@@ -28,10 +28,10 @@ from quorate.kv.data.list_value import List
 from quorate.kv.data.ranks import in_order
 from quorate.kv.data.values import String, copy_of, type_of
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels import caps, prices
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
-from quorate.kv.table.glob import glob_steps
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import OK, Reply, SimpleString
@@ -45,11 +45,6 @@ _USUAL_RANGE_BYTES = 256 * 1024
 _LONGEST_TYPE = 16
 _MAX_SORTED_KEYS = 50_000
 """`KEYS` answers more in the order of `SCAN`, which takes a fraction of the time."""
-
-_LEVEL_2_MAX_KEYS = 50_000
-_LEVEL_2_MAX_MATCHED = 5_000
-"""Keys that have to be compared with more than the plain beginning of a pattern."""
-_LEVEL_3_MAX_COPIED = 100_000
 
 _SCANNED_STEPS = 8
 _LISTED_STEPS = 3
@@ -173,12 +168,9 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
         return 0
     if isinstance(value, String):
         context.spend(_RENAME_STEPS + len(value) // COPIED_PER_STEP)
-    elif context.counts_all_work:
-        context.spend_always(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
-    elif len(value) > _LEVEL_3_MAX_COPIED:
-        raise CommandError(
-            f"COPY takes values of up to {_LEVEL_3_MAX_COPIED} members, this has more"
-        )
+    else:
+        caps.check_copy(context, len(value))
+        context.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
     size = (database.size_of(source) or 0) + len(destination) - len(source)
     context.check_growth(size - (other.size_of(destination) or 0))
     other.set(destination, copy_of(value), database.deadline(source))
@@ -293,15 +285,14 @@ def scan(context: Context, cursor: bytes) -> Reply:
     count = options.get("COUNT", DEFAULT_COUNT)
     pattern, type_ = options.get("MATCH"), options.get("TYPE")
     assert isinstance(count, int)
+    assert pattern is None or isinstance(pattern, bytes)
     database = context.database
 
     def read_page(first: int, page_names: int) -> tuple[int, list[bytes]]:
         context.spend(_steps_to_order(database, page_names + BUCKET_KEYS))
         following, keys = database.scan(first, page_names)
-        if context.is_scripted and not context.counts_all_work:
-            context.spend_always(_SCANNED_STEPS * min(page_names, len(database)))
-            context.spend_always(glob_steps(pattern, keys) if isinstance(pattern, bytes) else 0)
-        if isinstance(pattern, bytes):
+        prices.spend_on_scanned_keys(context, page_names, pattern, keys)
+        if pattern is not None:
             keys = matching(context, pattern, keys)
         if isinstance(type_, bytes):
             context.spend(UNPACK_STEPS * len(keys))
@@ -309,8 +300,7 @@ def scan(context: Context, cursor: bytes) -> Reply:
             keys = [key for key in _each(keys) if _type(context, key) == wanted]
         return following, keys
 
-    text = pattern if isinstance(pattern, bytes) else b""
-    return scan_pages(context, start, check_count(count), text, read_page)
+    return scan_pages(context, start, check_count(count), pattern or b"", read_page)
 
 
 def _steps_to_order(database: Database, count: int) -> int:
@@ -328,8 +318,7 @@ def _steps_to_order(database: Database, count: int) -> int:
 )
 def keys(context: Context, pattern: bytes) -> Reply:
     database, name_filter = context.database, NameFilter(pattern)
-    if len(database) > _LEVEL_2_MAX_KEYS and not context.counts_all_work:
-        raise _too_large_for_keys()
+    caps.check_keys(context)
     stored, size = database.stored
     context.spend(_LISTED_STEPS * stored + size // HASHED_PER_STEP)
     groups: list[list[bytes]] = []
@@ -337,19 +326,11 @@ def keys(context: Context, pattern: bytes) -> Reply:
         pause_point()
         if candidates := name_filter.candidates(bucket):
             groups.append(database.existing(candidates))
-    if name_filter.rest != b"*" and not context.counts_all_work:
-        if sum(map(len, groups)) > _LEVEL_2_MAX_MATCHED:
-            raise _too_large_for_keys()
-        if context.is_scripted:
-            context.spend_always(
-                glob_steps(name_filter.rest, [key for group in groups for key in group])
-            )
+    if name_filter.rest != b"*":
+        caps.check_matched_keys(context, groups)
+        prices.spend_on_matched_keys(context, name_filter.rest, groups)
     name_filter.narrow(context, groups)
     return _ordered(context, groups)
-
-
-def _too_large_for_keys() -> CommandError:
-    return CommandError("the database is too large for KEYS: use SCAN")
 
 
 def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:

@@ -15,6 +15,7 @@ from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import parse_signed_count, syntax_error
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.levels import Since
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 REPLY_STEPS: Final = 2
@@ -51,14 +52,13 @@ def checked_length(context: Context, strings: Sequence[bytes]) -> int:
 
 
 def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: int) -> None:
-    """Pays, from level 7 on, for the bytes of members that are added or removed.
+    """Pays for the bytes of members that are added or removed.
 
     Their neighbours count too, which are hashed when their bucket is split.
     """
-    if context.counts_all_work:
-        if value.is_hashed:
-            length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
-        context.spend_always(length // _CHANGED_PER_STEP)
+    if value.is_hashed:
+        length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
+    context.spend(length // _CHANGED_PER_STEP)
 
 
 def check_additions(
@@ -140,14 +140,14 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
     if count >= length - expired:
         return all_members(context, value)
     context.spend_always((_DRAW_STEPS + REPLY_STEPS) * wanted)
-    if context.counts_all_work:
+    if context.level >= Since.REPLY_LIMIT:
         context.check_reply(_REPEATED_BYTES * (wanted - length))
     draws = wanted * length // (length - expired)  # on average, with those of expired fields
     if draws * _RANK_STEPS >= length:
         return _drawn_from(context, all_members(context, value), wanted, are_distinct=count > 0)
     # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
-    if context.counts_all_work:
+    if context.level >= Since.WORK_CEILING:
         sorting //= _DRAWS_PER_SORT
     context.spend_always(_RANK_STEPS * draws + sorting)
     return _drawn_by_rank(context, value, wanted, are_distinct=count > 0)

@@ -6,6 +6,7 @@ from functools import partial
 from quorate.kv.table.context import Context
 from quorate.kv.table.glob import glob_matches, retried_part, steps_to_match
 from quorate.kv.table.key_patterns import Matcher, compile_pattern
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 _LONGEST_COMPILED = 1024
@@ -50,10 +51,10 @@ class NameFilter:
         return found
 
     def narrow(self, context: Context, groups: list[list[bytes]]) -> None:
-        """Removes the candidates that the pattern does not describe. Pays from level 7 on."""
+        """Removes the candidates that the pattern does not describe."""
         if self.rest == b"*":
             return
-        compiled = self._pay(context) if context.counts_all_work else None
+        compiled = self._pay(context) if context.level >= Since.WORK_CEILING else None
         by_bytes = partial(glob_matches, self.rest)
         skipped, weight = len(self._start), self._weight
         for group in groups:
@@ -84,9 +85,9 @@ class NameFilter:
                 + _GLOB_FACTOR * steps_to_match(rest, 0, self._long_size)
             )
             if steps < plain_steps:
-                context.spend_always(steps)
+                context.spend(steps)
                 return compile_pattern(rest)
-        context.spend_always(plain_steps)
+        context.spend(plain_steps)
         return None
 
 

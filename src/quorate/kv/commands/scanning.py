@@ -13,8 +13,8 @@ from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.keyed import Keyed, ValueT
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context
-from quorate.kv.table.glob import glob_steps, retried_part
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
@@ -23,17 +23,15 @@ from quorate.slices import in_parts, pause_point
 DEFAULT_COUNT: Final = 10
 _LONGEST_CURSOR: Final = 20
 _PAGE_NAMES: Final = 1_000
-"""A scan goes page by page. Before level 7, one call takes one page, whatever its COUNT says."""
+"""A scan goes page by page."""
 _PAGE_PATTERN_BYTES: Final = 100_000
 """A page has fewer names if the pattern is long."""
-_LEVEL_2_MAX_PATTERN_BYTES: Final = 1024
 _NAMES_PER_PAUSE: Final = 256
 _SCAN_STEPS: Final = 8
 _FOUND_STEPS: Final = 4
-_COMPARED_PER_STEP: Final = 4
 
 ReadPage = Callable[[int, int], tuple[int, list[bytes]]]
-"""Takes a cursor and a count. Returns the next cursor, and the words for the reply."""
+"""Takes a cursor and a count. Returns the next cursor, and the items of the reply."""
 
 
 def parse_cursor(cursor: bytes) -> int:
@@ -54,17 +52,14 @@ def scan_pages(
     context: Context, cursor: int, count: int, pattern: bytes, read_page: ReadPage
 ) -> Reply:
     """Looks at about `count` names; at fewer if they are long, or the work or reply would fail."""
-    if len(pattern) > _LEVEL_2_MAX_PATTERN_BYTES and not context.counts_all_work:
-        raise CommandError(
-            f"pattern exceeds maximum allowed size ({_LEVEL_2_MAX_PATTERN_BYTES} bytes)"
-        )
+    caps.check_scan_pattern(context, pattern)
     page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
-    last_step = (
-        context.steps + context.max_steps
-    ) // 2  # the other half is for one page and the reply
+    count = caps.scan_count(context, count, page_names)
+    # The other half of the steps is for one page and the reply.
+    last_step = (context.steps + context.max_steps) // 2
     cursor, found = read_page(cursor, min(count, page_names))
     size = sum(map(len, found))
-    while context.counts_all_work and cursor and count > page_names and context.steps < last_step:
+    while cursor and count > page_names and context.steps < last_step:
         count -= page_names
         following, more = read_page(cursor, min(count, page_names))
         size += sum(map(len, more))
@@ -76,7 +71,7 @@ def scan_pages(
 
 
 def matching(context: Context, pattern: bytes, names: list[bytes]) -> list[bytes]:
-    """Returns those names of a page that a pattern describes. Pays from level 7 on."""
+    """Returns those names of a page that a pattern describes."""
     if pattern == b"*":
         return names
     name_filter = NameFilter(pattern)
@@ -106,18 +101,12 @@ def scan_members(
     if not len(collection):
         return [b"0", []]
     count, pattern, has_values = _parse_options(arguments[1:], is_hash=isinstance(collection, Hash))
-    retried, now_ms = len(retried_part(pattern)), context.keyspace.clock.now_ms
+    weight, now_ms = prices.scanned_byte_weight(context, pattern), context.keyspace.clock.now_ms
 
     def read_page(start: int, page_names: int) -> tuple[int, list[bytes]]:
-        weight = 1 if context.counts_all_work else max(1, retried)
         following, members = next_page(context, collection, start, page_names, weight)
-        if context.counts_all_work:
-            context.spend_always(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
-        elif context.is_scripted:
-            context.spend_always(glob_steps(pattern, members))
-        else:
-            compared = len(pattern) * len(members) + retried * sum(map(len, members))
-            context.spend_always(compared // _COMPARED_PER_STEP)
+        context.spend(_FOUND_STEPS * len(members) * (1 if as_text is None else 2))
+        prices.spend_on_scanned_members(context, pattern, members)
         found: list[bytes] = []
         for member in matching(context, pattern, members):
             value = collection.value_at(member, now_ms)

@@ -22,6 +22,7 @@ from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_to_read, parse_at_least, parse_numkeys, syntax_error
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -63,7 +64,7 @@ def _in_all(
             break
         number = numbers[position]
         value = sets.at(number)
-        if not context.counts_all_work or sets.keys[number] != sets.keys[numbers[0]]:
+        if context.level < Since.WORK_CEILING or sets.keys[number] != sets.keys[numbers[0]]:
             context.spend_always(lookup_steps(members))
             members = _those_in(value, members)
     return members

@@ -9,6 +9,7 @@ from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
 from quorate.kv.parts import sorted_in_parts, string_parts
 from quorate.kv.table.context import Context
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 KEY_STEPS: Final = 30
@@ -78,7 +79,7 @@ class Inputs:
     def count_taken(self, value: Keyed[Any], count: int) -> None:
         """Refuses a union if the members that it takes from packed sets need too much memory."""
         context = self._context
-        if not value.is_small or not context.counts_all_work:
+        if not value.is_small or context.level < Since.REPLY_LIMIT:
             return
         self._unpacked_bytes += count * value.member_bytes
         if self._unpacked_bytes < _UNCHECKED_BYTES:

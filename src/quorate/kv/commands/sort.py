@@ -25,6 +25,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.doubles import parse_double
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
@@ -87,7 +88,7 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     members, patterns = _select(context, key, options), options.gets or [b"#"]
     context.spend_always(REPLY_STEPS * len(members) * len(patterns))
     context.spend((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
-    if context.counts_all_work:
+    if context.level >= Since.REPLY_LIMIT:
         _check_places(context, len(members) * (len(patterns) - 1), options.destination)
     results, size = _results(context, members, patterns)
     release(members)

@@ -237,7 +237,7 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
 
     Args:
         reply: of a command.
-        cuts_arrays: whether long arrays are encoded in parts, which level 7 has introduced.
+        cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
     """
     if reply is OK:
         return OK_REPLY
@@ -316,3 +316,7 @@ def decode_reply(data: bytes) -> Reply:
             return ErrorReply(code, rest)
         case Answer(value=value):
             return value  # type: ignore[no-any-return]  # what `_pack` has made
+
+
+MALFORMED_REPLY = msgspec.msgpack.encode(Failure(2, "ERR malformed command"))
+"""The reply to bytes that are no command of the level in force."""

@@ -9,7 +9,7 @@ import msgspec
 
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, Function, Library
 from quorate.kv.errors import CommandError, out_of_memory
-from quorate.kv.scripting.host import ScriptHost, spend
+from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.scripting.scripts import compile_source, cost_key, kill, running_command, split_keys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -83,7 +83,7 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
     },
 )
 def function_(context: Context, *arguments: bytes) -> Reply:
-    spend(context, _FUNCTION_STEPS * len(context.keyspace.scripts.functions))
+    spend_on_scripts(context, _FUNCTION_STEPS * len(context.keyspace.scripts.functions))
     return _FUNCTION.execute(context, arguments)
 
 
@@ -115,7 +115,7 @@ def _too_many_arguments(subcommand: str) -> CommandError:
 def _check_size(context: Context, libraries: Iterable[Library]) -> None:
     size = sum(library.size for library in libraries)
     context.check_reply(size)
-    spend(context, size // _BYTES_PER_STEP)
+    spend_on_scripts(context, size // _BYTES_PER_STEP)
 
 
 @_FUNCTION.define("LOAD [REPLACE] code", "Add a library, and return its name.")
@@ -163,7 +163,9 @@ def list_(context: Context, *options: bytes) -> Reply:
         elif (pattern := next(rest, None)) is None:
             raise CommandError("library name argument was not given")
     store, pattern = context.keyspace.scripts, b"*" if pattern is None else pattern.lower()
-    spend(context, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions))
+    spend_on_scripts(
+        context, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions)
+    )
     found = [each for each in store.libraries.values() if glob_matches(pattern, each.name.lower())]
     _check_size(context, found)
     return [_describe(library, has_code=has_code) for library in found]

@@ -8,15 +8,15 @@ from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
-from quorate.kv.lua.host import MAX_SCRIPT_STEPS, LimitError
-from quorate.kv.scripting.costs import factor_of, steps_of, steps_of_growth
+from quorate.kv.lua.host import LimitError
+from quorate.kv.old_levels.scripts import FORBIDDEN, ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import too_much_work
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
-from quorate.slices import pause_point
 
 MAX_KEY_BYTES: Final = 64 * 1024
 LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
@@ -31,7 +31,7 @@ _CALL_STEPS: Final = 20
 _UNDO_STEPS: Final = 20
 """For a write, which also pays its own steps once more."""
 _CHECK_STEPS: Final = 10
-"""For each word of a call by a user with rules."""
+"""For each argument of a call by a user with rules."""
 _NEXT_POSITION: Final = 2**32
 """Each command of a script gets random numbers of its own."""
 
@@ -44,15 +44,10 @@ def time(context: Context) -> Reply:
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
-_FORBIDDEN: Final = frozenset(
-    b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
-    b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
-    b"WATCH".split()
-)
 _CALLABLE: Final = {
     name: command
     for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
-    if name not in _FORBIDDEN
+    if name not in FORBIDDEN
 }
 
 
@@ -65,8 +60,7 @@ class ScriptHost:
         is_read_only: whether the name of that command ends with `_RO`.
 
     Attributes:
-        steps: from level 7 on, those of the command or its transaction. At level 6, where a script
-            has a budget of its own, it begins above 0 if a transaction has less left than that.
+        steps: those of the command or its transaction, with those of the script.
 
     Raises:
         CommandError: the flags do not allow this run.
@@ -75,12 +69,11 @@ class ScriptHost:
     def __init__(
         self, context: Context, flags: tuple[str, ...] | None, *, is_read_only: bool
     ) -> None:
-        spend(context, 1)
-        if context.counts_all_work:
-            self.steps, self.max_steps = context.steps, context.max_steps
-        else:
-            self.steps = max(0, context.steps + MAX_SCRIPT_STEPS - context.max_steps)
-            self.max_steps = MAX_SCRIPT_STEPS
+        spend_on_scripts(context, 1)
+        self.steps, self.max_steps = context.steps, context.max_steps
+        self._old_budget = ScriptBudget(context) if context.level < Since.WORK_CEILING else None
+        if self._old_budget is not None:
+            self.steps, self.max_steps = self._old_budget.first_steps, self._old_budget.max_steps
         wanted = context.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
         self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
         self._first_steps = self.steps
@@ -89,7 +82,6 @@ class ScriptHost:
         self._database = context.keyspace.databases.index(context.database)
         self._is_read_only = is_read_only
         self._is_full = context.keyspace.is_full
-        self._grown: set[bytes] = set()
         if flags is None:
             return
         self._is_read_only = "no-writes" in flags
@@ -110,13 +102,9 @@ class ScriptHost:
 
     def cause_of(self, error: CommandError) -> CommandError:
         """Returns the error of the ceiling if that is the limit which the sandbox has met."""
-        context = self._context
-        if (
-            context.counts_all_work
-            and isinstance(error, LimitError)
-            and self.steps > self.max_steps
-        ):
-            return too_much_work(context.level, context.keyspace.max_work_ms)
+        is_ceiling = isinstance(error, LimitError) and self.steps > self.max_steps
+        if is_ceiling and self._old_budget is None:
+            return too_much_work(self._context.level, self._context.keyspace.max_work_ms)
         return error
 
     def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
@@ -128,20 +116,17 @@ class ScriptHost:
         context, keyspace = self._context, self._context.keyspace
         steps, max_reply_bytes = context.steps, context.max_reply_bytes
         context.is_scripted = True
-        context.max_reply_bytes = (
-            keyspace.max_reply_bytes if context.counts_all_work else LARGEST_VALUE_BYTES
-        )
+        counts_all = context.level >= Since.REPLY_LIMIT
+        context.max_reply_bytes = keyspace.max_reply_bytes if counts_all else LARGEST_VALUE_BYTES
         keyspace.begin_recording()
         try:
             reply = script(self)
             context.max_reply_bytes = max_reply_bytes
-            context.check_reply(reply_bytes(reply, counts_all=context.counts_all_work))
+            context.check_reply(reply_bytes(reply, counts_all=counts_all))
         except CommandError as error:
             keyspace.undo()
-            if not context.counts_all_work:
-                self.steps = MAX_SCRIPT_STEPS
-                if self._first_steps:
-                    raise no_steps_left() from None
+            if self._old_budget is not None:
+                self._old_budget.charge_undo(self)
             cause = self.cause_of(error)
             raise CommandError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
@@ -168,7 +153,7 @@ class ScriptHost:
         """Whether the user has the permissions for a call; None if there is no such command."""
         command = self._find(arguments)
         if command is None:
-            return False if arguments[0] in _FORBIDDEN else None
+            return False if arguments[0] in FORBIDDEN else None
         try:
             self._check_permission(command, arguments)
         except CommandError:
@@ -198,7 +183,7 @@ class ScriptHost:
         """Returns the command of a call, after the checks of Redis in their order."""
         command = self._find(arguments)
         if command is None:
-            if arguments[0] in _FORBIDDEN:
+            if arguments[0] in FORBIDDEN:
                 raise CommandError("This Redis command is not allowed from script")
             raise CommandError("Unknown Redis command called from script")
         try:
@@ -225,13 +210,12 @@ class ScriptHost:
                 raise CommandError("DB index is out of range")
             self._database = number
         context = self._context
-        database = context.keyspace.databases[self._database]
-        context.database = database
+        context.database = context.keyspace.databases[self._database]
         context.position += _NEXT_POSITION
-        if context.counts_all_work:
+        if self._old_budget is None:
             reply = self._execute_counted(command, arguments)
         else:
-            reply = self._execute_at_level_6(command, arguments)
+            reply = self._old_budget.execute(context, command, arguments, self)
         if command.is_write:
             context.check_memory(may_add_data="denyoom" in command.flags)
         return reply
@@ -240,38 +224,15 @@ class ScriptHost:
         context, first = self._context, self.steps
         context.steps = first
         try:
-            context.spend_always(_CALL_STEPS)
+            context.spend(_CALL_STEPS)
             return command.execute(context, arguments)
         finally:
             self.steps = context.steps + (
                 context.steps - first + _UNDO_STEPS if command.is_write else 0
             )
 
-    def _execute_at_level_6(self, command: Command, arguments: list[bytes]) -> Reply:
-        context, database = self._context, self._context.database
-        pause_point()
-        factor = factor_of(command)
-        # So `Context.spend_always` refuses what the script cannot pay.
-        first = context.max_steps - (MAX_SCRIPT_STEPS - self.steps) // factor
-        context.steps = first
-        size = database.size
-        try:
-            context.spend_always(steps_of(command, arguments, database, self._grown))
-            return command.execute(context, arguments)
-        finally:
-            self.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
 
-
-def no_steps_left() -> CommandError:
-    """Returns the error for a script or library that a transaction of level 6 cannot pay for."""
-    return CommandError(
-        "too many scripts for one command or transaction, and nothing of this one took effect: "
-        "send fewer together"
-    )
-
-
-def spend(context: Context, steps: int) -> None:
+def spend_on_scripts(context: Context, steps: int) -> None:
     """Counts work on the texts of scripts towards the command or its transaction."""
-    if not context.counts_all_work and context.steps + steps > context.max_steps:
-        raise no_steps_left()
+    check_steps_left(context, steps)
     context.spend_always(steps)

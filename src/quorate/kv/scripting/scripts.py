@@ -7,14 +7,16 @@ from zlib import crc32
 
 from quorate.kv.data.script_store import SavedScript, sha_of
 from quorate.kv.errors import CommandError
-from quorate.kv.lua.host import LEVEL_7, MAX_SCRIPT_STEPS
-from quorate.kv.scripting.host import ScriptHost, spend
+from quorate.kv.lua.host import LEVEL_7
+from quorate.kv.old_levels import scripts as level6
+from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_of_script
 from quorate.kv.table.shebang import script_flags
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 
@@ -60,17 +62,15 @@ def split_keys(count: int, arguments: tuple[bytes, ...]) -> tuple[list[bytes], l
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
     """Raises `CommandError` if a text does not compile, which counts as the slowest one."""
-    spend(context, 1)
-    steps = MAX_SCRIPT_STEPS
-    if context.counts_all_work:
-        steps = min(_MOST_STEPS_PER_BYTE * len(source), LEVEL_7.max_compile_steps)
+    spend_on_scripts(context, 1)
+    if context.level < Since.WORK_CEILING:
+        level6.compile_source(context, source, is_library=is_library)
+        return
+    steps = min(_MOST_STEPS_PER_BYTE * len(source), LEVEL_7.max_compile_steps)
     try:
         steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
     finally:
-        if context.counts_all_work:
-            context.spend_always(_COMPILE_STEPS + steps)
-        else:
-            context.steps += steps
+        context.spend(_COMPILE_STEPS + steps)
 
 
 def _name_of(context: Context, source: bytes) -> bytes:

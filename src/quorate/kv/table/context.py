@@ -8,7 +8,7 @@ from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.table.syntax import Options
-from quorate.kv.work import LEVEL_5_MAX_STEPS, STEPS_PER_MS, too_much_work
+from quorate.kv.work import FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -55,7 +55,7 @@ class Context:
         index: of the entry being applied.
         position: of the command in the entry; negative for reads.
         max_reply_bytes: a reply must not be larger.
-        level: in force.
+        level: the feature level in force.
         steps: how much work the command, or its transaction, has done.
         is_scripted: whether a script has called the command.
         check_permission: for scripts, `User.check` of the sender; None if it may do everything.
@@ -106,20 +106,14 @@ class Context:
             value = kind()
         if not isinstance(value, kind):
             raise wrong_type()
-        if self.level >= Since.WORK_CEILING:
-            self.spend_always(value.use_steps())
+        self.spend(value.use_steps())
         return value
-
-    @property
-    def counts_all_work(self) -> bool:
-        """Whether the rules of level 7 hold, with one ceiling in place of many limits."""
-        return self.level >= Since.WORK_CEILING
 
     @property
     def max_steps(self) -> int:
         """The ceiling on `steps`."""
         if self.level < Since.WORK_CEILING:
-            return LEVEL_5_MAX_STEPS
+            return FIXED_MAX_STEPS
         return self.keyspace.max_work_ms * STEPS_PER_MS
 
     def spend(self, steps: int) -> None:
@@ -146,7 +140,7 @@ class Context:
     def check_growth(self, size: int) -> None:
         """Refuses a command, before it changes anything, if this many bytes would not fit.
 
-        Earlier levels than 7 look at `maxmemory` only before a command.
+        Old levels look at `maxmemory` only before a command.
         """
         if size > 0:
             if self.level >= Since.MEMORY_MARGIN and not self.keyspace.has_room_for(size):

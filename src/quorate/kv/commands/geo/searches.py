@@ -28,6 +28,7 @@ from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
@@ -38,7 +39,7 @@ _BATCH = 32
 _MAX_DIVIDED_DEPTH = 24
 
 _AREA_STEPS = 300
-_WORD_STEPS = 15
+_ARGUMENT_STEPS = 15
 _CELL_STEPS = 80
 _CIRCLE_STEPS = 25
 _BOX_STEPS = 40
@@ -68,7 +69,7 @@ def _search_in(
     context: Context, key: bytes, arguments: tuple[bytes, ...], destination: bytes | None = None
 ) -> Search:
     """Returns a search that has yet to parse these words."""
-    context.spend(_AREA_STEPS + _WORD_STEPS * len(arguments))
+    context.spend(_AREA_STEPS + _ARGUMENT_STEPS * len(arguments))
     return Search(context.collection(key, SortedSet), destination)
 
 
@@ -89,9 +90,9 @@ def _ranks(context: Context, places: SortedSet, area: Area) -> Iterator[tuple[in
 
 
 def _matches(context: Context, places: SortedSet, area: Area) -> Iterator[_Match]:
-    steps = (
-        _BOX_STEPS if area.is_box else _CIRCLE_STEPS
-    ) + context.counts_all_work * _FURTHER_STEPS
+    steps = _BOX_STEPS if area.is_box else _CIRCLE_STEPS
+    if context.level >= Since.WORK_CEILING:
+        steps += _FURTHER_STEPS
     for start, stop in _ranks(context, places, area):
         for entry in read_entries(context, places, start, stop, steps):
             score = score_of(entry)
@@ -152,7 +153,7 @@ def _answer(context: Context, search: Search, found: list[_Match]) -> Reply:
     if not search.has_details:
         return [member for _, member, _ in _taken(found)]
     has_positions = b"WITHCOORD" in search.given
-    if has_positions and context.counts_all_work:
+    if has_positions and context.level >= Since.REPLY_LIMIT:
         context.check_reply(size + _ROW_BYTES * len(found))
     context.spend_always(len(found) * (_DETAIL_STEPS + POSITION_STEPS * has_positions))
     context.spend(len(found) * FURTHER_POSITION_STEPS * has_positions)

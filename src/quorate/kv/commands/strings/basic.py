@@ -14,6 +14,7 @@ from quorate.kv.table.definition import ALWAYS, Family
 from quorate.kv.table.syntax import Options, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts, pause_point
 
@@ -121,7 +122,7 @@ def get(context: Context, key: bytes) -> Reply:
     value = string_in(context, key)
     if value is None:
         return None
-    if context.counts_all_work:
+    if context.level >= Since.REPLY_LIMIT:
         context.check_reply(len(value))
     return value if type(value) is bytes else copy_string(value)
 
@@ -224,7 +225,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
         if len(value) > context.keyspace.max_value_bytes:
             raise context.keyspace.too_long()
         size += KEY_BYTES + len(key) + len(value)
-    if context.counts_all_work and not context.keyspace.has_room_for(size):
+    if context.level >= Since.MEMORY_MARGIN and not context.keyspace.has_room_for(size):
         context.check_growth(size - _size_of_distinct(context, pairs[::2]))
     for number in range(count):
         _pause_at(number)
@@ -234,7 +235,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
 
 def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
     """Returns the computed memory of those keys that exist."""
-    context.spend_always(LOOKUP_STEPS * len(keys))
+    context.spend(LOOKUP_STEPS * len(keys))
     seen: set[bytes] = set()
     total = 0
     for part in in_parts(keys, KEYS_PER_PART):
@@ -312,7 +313,7 @@ def msetnx(context: Context, *pairs: bytes) -> Reply:
 def _string_to_answer(context: Context, key: bytes) -> String | None:
     """Returns the value with which a write answers. It has many copies on its way to the client."""
     value = string_in(context, key)
-    if value is not None and context.counts_all_work:
+    if value is not None and context.level >= Since.REPLY_LIMIT:
         context.check_reply(len(value))
     return value
 
@@ -377,7 +378,7 @@ def _part(context: Context, key: bytes, start: int, end: int) -> bytes:
     if start < 0 and end < 0 and start > end:
         return b""
     start, end = [max(0, at + len(value) if at < 0 else at) for at in (start, end)]
-    if context.counts_all_work:
+    if context.level >= Since.REPLY_LIMIT:
         context.check_reply(min(end + 1, len(value)) - start)
     return copy_string(value, start, min(end + 1, len(value)))
 

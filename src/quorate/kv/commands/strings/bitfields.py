@@ -1,13 +1,13 @@
 """The commands on integers of any width in the bits of a string."""
 
 from collections.abc import Iterator
-from itertools import islice
 
 import msgspec
 
 from quorate.kv.commands.strings.basic import lengthened, string_in
 from quorate.kv.commands.strings.bits import BITS, parse_offset
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels import caps
 from quorate.kv.parts import release
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
@@ -17,8 +17,7 @@ from quorate.slices import in_parts, pause_point
 
 _LENGTHS = {b"GET": 3, b"SET": 4, b"INCRBY": 4, b"OVERFLOW": 2}
 _OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")
-_LEVEL_3_MAX_OPERATIONS = 500
-_WORD_STEPS = 16
+_ARGUMENT_STEPS = 16
 _OPERATIONS_PER_PART = 256
 _WRONG_TYPE = (
     "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
@@ -94,13 +93,8 @@ def _field(context: Context, type_: bytes, offset: bytes) -> _Field:
 
 
 def _operations(context: Context, arguments: tuple[bytes, ...]) -> list[_Operation]:
-    if context.counts_all_work:
-        context.spend_always(_WORD_STEPS * len(arguments))
-        return [*_parse(context, arguments)]
-    operations = [*islice(_parse(context, arguments), _LEVEL_3_MAX_OPERATIONS + 1)]
-    if len(operations) > _LEVEL_3_MAX_OPERATIONS:
-        raise CommandError(f"BITFIELD takes up to {_LEVEL_3_MAX_OPERATIONS} operations")
-    return operations
+    context.spend(_ARGUMENT_STEPS * len(arguments))
+    return caps.bitfield_operations(context, _parse(context, arguments))
 
 
 def _parse(context: Context, words: tuple[bytes, ...]) -> Iterator[_Operation]:

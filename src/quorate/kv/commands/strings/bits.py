@@ -13,6 +13,7 @@ from quorate.kv.commands.strings.basic import (
 )
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels import caps, prices
 from quorate.kv.string_parts import joined
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -37,17 +38,6 @@ _CONVERTED_PER_STEP = 48
 """Bytes that are turned into an integer, or back."""
 _OPERAND_STEPS = 8
 _OPERANDS_PER_PART = 16
-
-MAX_WORK = 4 * 1024 * 1024
-"""Before level 7, commands that look at more bytes are refused."""
-_LEVEL_6_BYTES_PER_STEP = 32
-
-
-def _check_old_limit(context: Context, size: int) -> None:
-    if size > MAX_WORK:
-        raise CommandError(f"this looks at {size} bytes, and at most {MAX_WORK} are allowed")
-    if context.is_scripted:
-        context.spend_always(size // _LEVEL_6_BYTES_PER_STEP)
 
 
 def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
@@ -108,8 +98,9 @@ def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
 
 def _parts(context: Context, start: int, end: int) -> Iterator[tuple[int, int]]:
     """Cuts a range of bits into shorter ones, with pause points between them."""
-    if start < end and not context.counts_all_work:
-        _check_old_limit(context, (end - start) // 8)
+    if start < end:
+        caps.check_bits(context, (end - start) // 8)
+        prices.spend_on_bits(context, (end - start) // 8)
     while start < end:
         stop = min(end, 8 * (start // 8 + _PART_BYTES))
         yield start, stop
@@ -193,12 +184,9 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
     values = [string for part in in_parts(strings) for string in part if string]
     length = max(max(map(len, part), default=0) for part in in_parts(values))
     size = length_of(values)
-    if context.counts_all_work:
-        context.spend_always(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
-    else:
-        _check_old_limit(context, size)
-        if context.is_scripted:  # as if short strings were filled up
-            context.spend_always(length * (len(keys) - 1) // _LEVEL_6_BYTES_PER_STEP)
+    context.spend(_OPERAND_STEPS * len(values) + (size + length) // _CONVERTED_PER_STEP)
+    caps.check_bits(context, size)
+    prices.spend_on_bitop(context, size, padded=length * (len(keys) - 1))
     if not length:
         context.database.delete(destination)
         return 0

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels import caps
 from quorate.kv.string_parts import frozen
 from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply
@@ -18,8 +19,6 @@ from quorate.slices import pause_point
 
 _MAX_CELLS = 128 * 1024 * 1024
 """The product of both lengths is no greater, as in Redis. The rows take a bit for each."""
-_LEVEL_3_MAX_LENGTH = 16 * 1024
-_LEVEL_3_MAX_CELLS = 16 * 1024 * 1024
 
 _BYTE_STEPS = 8
 _CELLS_PER_STEP = 128
@@ -62,21 +61,11 @@ def _rows(one: bytes, other: bytes) -> tuple[bytearray, int]:
 
 def _pay(context: Context, one: int, other: int) -> None:
     """Counts the work for strings of these lengths, or refuses them."""
-    if not context.counts_all_work:
-        if max(one, other) > _LEVEL_3_MAX_LENGTH or one * other > _LEVEL_3_MAX_CELLS:
-            raise CommandError(
-                f"LCS takes strings of up to {_LEVEL_3_MAX_LENGTH} bytes, and the product of both "
-                f"lengths must not exceed {_LEVEL_3_MAX_CELLS}"
-            )
-    elif one * other > _MAX_CELLS:
+    caps.check_lcs(context, one, other)
+    if one * other > _MAX_CELLS:
         raise CommandError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
     letter_steps = min(256, one, other) * (_LETTER_STEPS + other // _TRANSLATED_PER_STEP)
     context.spend(_BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps)
-
-
-def lcs_work(one: int, other: int) -> int:
-    """Returns the cost before level 7, in bytes that other commands look at."""
-    return 256 * (one + other) + one * other // 8
 
 
 def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:

@@ -1,14 +1,15 @@
 """The steps that a command costs a script at level 6, beside those that it counts itself.
 
-The numbers follow from the data and the arguments alone. From level 7 on, commands count all work.
+The numbers follow from the data and the arguments alone. The list is closed: it names commands of
+levels up to 6 only.
 """
 
 from typing import Final
 
-from quorate.kv.commands.strings.lcs import lcs_work
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
 from quorate.kv.data.values import String
+from quorate.kv.old_levels.prices import lcs_work
 from quorate.kv.table.definition import Command
 
 _OF_GROUPS: Final = {"hash": 20, "list": 20, "set": 30, "sorted-set": 70, "geo": 100}
@@ -25,8 +26,8 @@ _OF_COMMANDS: Final = {
     "scan": 1_000,
     "smove": 60,
 }
-_OLD_WORD_STEPS: Final = 10
-"""Commands from before level 5 count nothing for their arguments."""
+_ARGUMENT_STEPS: Final = 10
+"""For each argument of a command that does not count its own work."""
 _COPIED_PER_STEP: Final = 512
 _FREED_PER_STEP: Final = 512
 _MOST_FREEING_STEPS: Final = 300
@@ -54,7 +55,7 @@ def steps_of(
     name = command.name
     steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)
     if not command.counts_own_work:
-        steps += _OLD_WORD_STEPS * (len(arguments) - 1)
+        steps += _ARGUMENT_STEPS * (len(arguments) - 1)
     if name in _COPYING:
         return steps + _length(database, arguments[1]) // _COPIED_PER_STEP
     if name in _OVERWRITING and arguments[1] not in grown:

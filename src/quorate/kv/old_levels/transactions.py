@@ -1,17 +1,21 @@
-"""The limits of a transaction up to level 6, which never change: a command beyond them fails."""
+"""Transactions up to level 6: a command beyond the budget fails, and nothing is undone.
 
-from quorate.kv.commands.inspection import MAX_SAMPLES, inspected_members
-from quorate.kv.commands.strings.lcs import lcs_work
-from quorate.kv.data.values import String
+The price list in `_work` is closed: it names commands of those levels only.
+"""
+
+from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
+from quorate.kv.old_levels.caps import MAX_REPLY_BYTES
+from quorate.kv.old_levels.memory_usage import MAX_SAMPLES
+from quorate.kv.old_levels.prices import lcs_work
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
+from quorate.slices import pause_point
 
-MAX_REPLY_BYTES = 32 * 1024 * 1024
-"""Of all values in the reply to a transaction. A command that would exceed it fails."""
 MAX_WORK = 16 * 1024 * 1024
 """Commands that look at more bytes together fail, for all nodes wait meanwhile."""
 _WORK_PER_KEY = 400
@@ -20,34 +24,33 @@ _WORK_PER_MEMBER = 100
 _SCANNED_KEYS = 1_000
 _COPIED_PER_WORK = 4
 """Bytes are copied faster than bits are counted."""
+_MAX_INSPECTED = 512
+_MAX_INSPECTED_BYTES = 128
 
 
-class Budget:
-    """What the further commands of a transaction may take."""
+class TransactionBudget:
+    """Executes the commands of one transaction, within what the earlier ones have left."""
 
     def __init__(self) -> None:
-        self.reply_bytes = MAX_REPLY_BYTES
+        self._reply_bytes = MAX_REPLY_BYTES
         self._work = MAX_WORK
 
-    def look_at(self, size: int) -> None:
-        """Counts bytes that a command is about to look at, or refuses it."""
-        if size > self._work:
+    def execute(self, context: Context, command: Command, arguments: list[bytes]) -> Reply:
+        """Executes the next command, and returns its reply or its error."""
+        context.max_reply_bytes = self._reply_bytes
+        try:
+            reply = self._run(context, command, arguments)
+        except CommandError as error:
+            reply = ErrorReply(error.code, error.text)
+        context.keyspace.free_excess()
+        pause_point()
+        return reply
+
+    def _run(self, context: Context, command: Command, arguments: list[bytes]) -> Reply:
+        work = _work(context, command, arguments)
+        if work > self._work:
             raise CommandError(f"the transaction looks at more than {MAX_WORK} bytes")
-        self._work -= size
-
-
-def execute(context: Context, command: Command, arguments: list[bytes], budget: Budget) -> Reply:
-    """Executes one command of a transaction.
-
-    Args:
-        context: for this command.
-        command: the command.
-        arguments: its name in capitals, and arguments.
-        budget: of the transaction.
-    """
-    context.max_reply_bytes = budget.reply_bytes
-    try:
-        budget.look_at(_work(context, command, arguments))
+        self._work -= work
         key = command.returned_key(arguments)
         if key is not None:  # this write must not take effect if its reply is refused
             context.check_reply(_length(context, key))
@@ -55,10 +58,15 @@ def execute(context: Context, command: Command, arguments: list[bytes], budget: 
         size = reply_bytes(reply)
         if not (command.is_write and command.counts_own_work):  # these check before
             context.check_reply(size)
-    except CommandError as error:
-        return ErrorReply(error.code, error.text)
-    budget.reply_bytes = max(0, budget.reply_bytes - size)
-    return reply
+        self._reply_bytes = max(0, self._reply_bytes - size)
+        return reply
+
+
+def _inspected_members(value: Value | None) -> int:
+    """Returns how many members `OBJECT ENCODING` looks at."""
+    if not isinstance(value, Keyed) or len(value) > _MAX_INSPECTED:
+        return 0
+    return len(value) if value.content_bytes <= _MAX_INSPECTED_BYTES * len(value) else 0
 
 
 def _length(context: Context, *keys: bytes) -> int:
@@ -88,7 +96,7 @@ def _work(context: Context, command: Command, arguments: list[bytes]) -> int:
         case b"MEMORY":
             return _WORK_PER_KEY * MAX_SAMPLES if len(arguments) > 3 else 0  # with SAMPLES
         case b"OBJECT" if context.level >= Since.COLLECTIONS and len(arguments) == 3:
-            return _WORK_PER_MEMBER * inspected_members(context.database.get(arguments[2]))
+            return _WORK_PER_MEMBER * _inspected_members(context.database.get(arguments[2]))
         case b"SCAN" | b"RANDOMKEY":
             return _WORK_PER_KEY * _SCANNED_KEYS
         case _:

@@ -1,0 +1,90 @@
+"""The refusals of single commands up to level 6. From level 7 on, each function lets all pass."""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, TypeVar
+
+from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
+from quorate.kv.errors import CommandError
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Command
+from quorate.protocol.levels import Since
+
+ItemT = TypeVar("ItemT")
+
+MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
+"""Of a write on strings and keys, and of all values in the reply to a transaction."""
+MAX_BIT_BYTES: Final = 4 * 1024 * 1024
+_MAX_KEYS: Final = 50_000
+_MAX_MATCHED_KEYS: Final = 5_000
+_MAX_PATTERN_BYTES: Final = 1024
+_MAX_COPIED_MEMBERS: Final = 100_000
+_MAX_BITFIELD_OPERATIONS: Final = 500
+_MAX_LCS_BYTES: Final = 16 * 1024
+_MAX_LCS_CELLS: Final = 16 * 1024 * 1024
+
+
+def max_reply_bytes(context: Context, command: Command) -> int:
+    """Returns the limit on the reply to a write that is in no transaction or script."""
+    if context.level >= Since.REPLY_LIMIT:
+        return context.keyspace.max_reply_bytes
+    return LARGEST_VALUE_BYTES if command.counts_own_work else MAX_REPLY_BYTES
+
+
+def check_keys(context: Context) -> None:
+    """Refuses `KEYS` in a large database."""
+    if context.level < Since.WORK_CEILING and len(context.database) > _MAX_KEYS:
+        raise _too_large_for_keys()
+
+
+def check_matched_keys(context: Context, groups: list[list[bytes]]) -> None:
+    """Refuses `KEYS` if too many have to be compared with more than a plain prefix."""
+    if context.level < Since.WORK_CEILING and sum(map(len, groups)) > _MAX_MATCHED_KEYS:
+        raise _too_large_for_keys()
+
+
+def _too_large_for_keys() -> CommandError:
+    return CommandError("the database is too large for KEYS: use SCAN")
+
+
+def check_scan_pattern(context: Context, pattern: bytes) -> None:
+    if context.level < Since.WORK_CEILING and len(pattern) > _MAX_PATTERN_BYTES:
+        raise CommandError(f"pattern exceeds maximum allowed size ({_MAX_PATTERN_BYTES} bytes)")
+
+
+def scan_count(context: Context, count: int, page_names: int) -> int:
+    """Returns the COUNT in force: a call of a scan took one page, whatever it asked for."""
+    return min(count, page_names) if context.level < Since.WORK_CEILING else count
+
+
+def check_copy(context: Context, members: int) -> None:
+    if context.level < Since.WORK_CEILING and members > _MAX_COPIED_MEMBERS:
+        raise CommandError(
+            f"COPY takes values of up to {_MAX_COPIED_MEMBERS} members, this has more"
+        )
+
+
+def check_bits(context: Context, size: int) -> None:
+    """Refuses a command on bits that looks at too many bytes."""
+    if context.level < Since.WORK_CEILING and size > MAX_BIT_BYTES:
+        raise CommandError(f"this looks at {size} bytes, and at most {MAX_BIT_BYTES} are allowed")
+
+
+def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[ItemT]:
+    """Returns all operations, or refuses too many before it has parsed the rest."""
+    if context.level >= Since.WORK_CEILING:
+        return [*operations]
+    first = [*islice(operations, _MAX_BITFIELD_OPERATIONS + 1)]
+    if len(first) > _MAX_BITFIELD_OPERATIONS:
+        raise CommandError(f"BITFIELD takes up to {_MAX_BITFIELD_OPERATIONS} operations")
+    return first
+
+
+def check_lcs(context: Context, one: int, other: int) -> None:
+    """Refuses strings of these lengths if they are too long."""
+    is_too_long = max(one, other) > _MAX_LCS_BYTES or one * other > _MAX_LCS_CELLS
+    if context.level < Since.WORK_CEILING and is_too_long:
+        raise CommandError(
+            f"LCS takes strings of up to {_MAX_LCS_BYTES} bytes, and the product of both "
+            f"lengths must not exceed {_MAX_LCS_CELLS}"
+        )

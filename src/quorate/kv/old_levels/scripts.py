@@ -1,0 +1,77 @@
+"""Scripts at level 6: each has a fixed budget of its own, and pays by `script_prices`."""
+
+from typing import Final
+
+from quorate.kv.errors import CommandError
+from quorate.kv.lua.host import MAX_SCRIPT_STEPS, Host
+from quorate.kv.old_levels.script_prices import factor_of, steps_of, steps_of_growth
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Command
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
+from quorate.slices import pause_point
+
+FORBIDDEN: Final = frozenset(
+    b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
+    b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
+    b"WATCH".split()
+)
+"""A script gets "not allowed" for these, and "unknown" for other commands that it cannot call."""
+
+
+class ScriptBudget:
+    """The budget of one run.
+
+    Attributes:
+        first_steps: above 0 if the script's transaction has less left than the budget.
+        max_steps: the end of the budget.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self.first_steps = max(0, context.steps + MAX_SCRIPT_STEPS - context.max_steps)
+        self.max_steps = MAX_SCRIPT_STEPS
+        self._grown: set[bytes] = set()
+
+    def execute(
+        self, context: Context, command: Command, arguments: list[bytes], host: Host
+    ) -> Reply:
+        """Executes a command of the script, and adds its price to the steps of the host."""
+        pause_point()
+        database, factor = context.database, factor_of(command)
+        # So the context refuses what the script cannot pay.
+        first = context.max_steps - (MAX_SCRIPT_STEPS - host.steps) // factor
+        context.steps = first
+        size = database.size
+        try:
+            context.spend_always(steps_of(command, arguments, database, self._grown))
+            return command.execute(context, arguments)
+        finally:
+            host.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
+
+    def charge_undo(self, host: Host) -> None:
+        """Lets an undone script cost the whole budget. Blames its transaction if that cut it."""
+        host.steps = MAX_SCRIPT_STEPS
+        if self.first_steps:
+            raise _no_steps_left() from None
+
+
+def check_steps_left(context: Context, steps: int) -> None:
+    """Refuses work on the texts of scripts that a command or transaction cannot pay."""
+    if context.level < Since.WORK_CEILING and context.steps + steps > context.max_steps:
+        raise _no_steps_left()
+
+
+def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
+    """Raises `CommandError` if a text does not compile, which costs a whole budget."""
+    steps = MAX_SCRIPT_STEPS
+    try:
+        steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
+    finally:
+        context.steps += steps
+
+
+def _no_steps_left() -> CommandError:
+    return CommandError(
+        "too many scripts for one command or transaction, and nothing of this one took effect: "
+        "send fewer together"
+    )
