@@ -38,7 +38,7 @@ def _use_function_of_lua(patches, function):
     load = Runtime._load
 
     def load_with_function(self, name, sandbox):
-        if name == "running":
+        if name == "interface/running":
             sandbox[b"globals"][function] = self._lua.globals()[function]
         return load(self, name, sandbox)
 

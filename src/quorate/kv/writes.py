@@ -37,7 +37,7 @@ def decode_long_write(encoded: bytes) -> AnyWrite:
     """Does what `decode_write` does, with pause points. The calls of a transaction stay encoded."""
     write: AnyWrite | LongRequest = _decode_long(encoded)
     if isinstance(write, LongRequest):
-        return LoggedCommand(write.database, write.user, decode_arguments(write.encoded_words))
+        return LoggedCommand(write.database, write.user, decode_arguments(write.encoded_arguments))
     return write
 
 

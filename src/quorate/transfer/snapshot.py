@@ -10,8 +10,8 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from quorate.kv.data.clock import shifted
 from quorate.kv.data.collection import Collection
-from quorate.kv.data.database import shifted
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.list_value import List

@@ -4,7 +4,8 @@ import pytest
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data import database as databases
-from quorate.kv.data.database import Clock, Database
+from quorate.kv.data.clock import Clock
+from quorate.kv.data.database import Database
 from quorate.kv.data.hashed_dict import LAST_TAKEN
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.keyspace import MAX_FREED

@@ -5,9 +5,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from quorate.kv.lua.printing import format_unsigned
 from tests.support.running import error_of, quorate
 
-from quorate.kv.lua.printing import format_unsigned
 from quorate.kv.lua.self_check import PROBES, TESTED_LUPA, compute_checksums
 
 OTHER_LUA = """

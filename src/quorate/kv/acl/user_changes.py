@@ -165,14 +165,14 @@ def _with_rule(user: User, rule: bytes, check_name: CheckName | None) -> User:
     match rule.lower():
         case b"":
             return user
-        case b"on" | b"off" as word:
-            return replace(user, is_enabled=word == b"on")
+        case b"on" | b"off" as switch:
+            return replace(user, is_enabled=switch == b"on")
         case b"nopass":
             return replace(user, passwords=None)
         case b"resetpass":
             return replace(user, passwords=())
-        case b"sanitize-payload" | b"skip-sanitize-payload" as word:
-            return replace(user, sanitizes=word == b"sanitize-payload")
+        case b"sanitize-payload" | b"skip-sanitize-payload" as switch:
+            return replace(user, sanitizes=switch == b"sanitize-payload")
         case b"clearselectors":
             return replace(user, selectors=(first,))
         case b"reset":

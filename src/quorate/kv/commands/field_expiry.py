@@ -125,7 +125,7 @@ def _check_growth(context: Context, fields: Hash, names: tuple[bytes, ...]) -> N
 def _expire(
     context: Context, command: str, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
-    """Lets fields expire some time after `start_ms`. The words begin with the key."""
+    """Lets fields expire some time after `start_ms`. The arguments begin with the key."""
     key = arguments[0]
     fields = context.collection(key, Hash)
     deadline_ms = start_ms + parse_integer(arguments[1]) * unit_ms

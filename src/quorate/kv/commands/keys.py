@@ -387,9 +387,9 @@ def flushdb(context: Context) -> Reply:
 )
 def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
     numbers = []
-    for which, word in (("first", first), ("second", second)):
+    for which, argument in (("first", first), ("second", second)):
         try:
-            numbers.append(parse_integer(word))
+            numbers.append(parse_integer(argument))
         except CommandError:
             raise CommandError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):

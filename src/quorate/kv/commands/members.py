@@ -105,7 +105,7 @@ def all_members(context: Context, value: Keyed[ValueT]) -> list[bytes]:
 
 
 def checked(context: Context, arguments: list[bytes]) -> list[bytes]:
-    """Returns the words, or refuses the command if they are too long for a reply."""
+    """Returns the items, or refuses the command if they are too long for a reply."""
     context.check_reply(total_length(arguments))
     return arguments
 

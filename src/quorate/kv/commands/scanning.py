@@ -123,9 +123,9 @@ def _parse_options(arguments: tuple[bytes, ...], *, is_hash: bool) -> tuple[int,
     """Returns the count, the pattern, and whether values are wanted."""
     count, pattern, has_values = DEFAULT_COUNT, b"*", True
     rest = iter(arguments)
-    for word in rest:
+    for name in rest:
         pause_point()
-        option = word.upper()
+        option = name.upper()
         if option == b"NOVALUES":
             if not is_hash:
                 raise CommandError("NOVALUES option can only be used in HSCAN")

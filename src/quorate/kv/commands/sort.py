@@ -191,8 +191,8 @@ def _load(context: Context, value: List | Set | SortedSet, start: int, stop: int
 def _length_of(arguments: Sequence[bytes | None]) -> int:
     length = 0
     for part in in_parts(arguments):
-        for word in part:
-            length += 0 if word is None else len(word)
+        for text in part:
+            length += 0 if text is None else len(text)
     return length
 
 

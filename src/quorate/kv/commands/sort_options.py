@@ -10,7 +10,7 @@ from quorate.slices import pause_point
 
 
 class SortOptions:
-    """Parses the words after the key. Of an option that is repeated the last counts, but for `GET`.
+    """Parses the arguments after the key. Of a repeated option the last counts, but for `GET`.
 
     Attributes:
         by: the pattern of the weights, with a `*`; None if members are their own weights.

@@ -13,20 +13,21 @@ from zlib import crc32
 
 from sortedcontainers import SortedList
 
-from quorate.kv.data.changes import Changes
+from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import END, HashedDict
-from quorate.kv.data.journal import RECORD_BYTES, RECORDS_PER_PAUSE, Journal
+from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
 from quorate.kv.data.values import (
+    CHANGE_SHIFT,
+    Changes,
     Expiring,
     Growing,
     Kept,
     Leftovers,
-    Packed,
     Stored,
     String,
     Value,
@@ -35,14 +36,7 @@ from quorate.kv.data.values import (
 from quorate.kv.string_parts import copy_string
 from quorate.slices import pause_point
 
-NEVER = 2**63
-"""Later than any deadline."""
 _TIME_BYTES = 8
-_CHANGE_SHIFT: Final = (
-    20  # 12 bits of 32: few keys that change share a place with one that is watched
-)
-_SHORT_BYTES: Final = 256
-"""The journal keeps a string up to this length whole, as it does a packed collection."""
 _DRAWS = 5
 _SAMPLES = 16
 _SEARCHED = 3_000
@@ -67,43 +61,6 @@ def _first(deadlines: "SortedList[bytes]") -> int:
     return int.from_bytes(deadlines[0][:_TIME_BYTES]) if deadlines else NEVER
 
 
-def shifted(time_ms: int, shift_ms: int) -> int:
-    """Returns a time as a date for clients, which take no integer of more than 64 bits."""
-    return min(time_ms + shift_ms, NEVER - 1)
-
-
-class Clock:
-    """The time by which keys expire, in milliseconds.
-
-    All deadlines are kept in this time, which never goes back. A date from a client or for a client
-    differs from it by `shift_ms`, once an operator has corrected the cluster's date.
-
-    Attributes:
-        index: of the entry being applied; 0 at level 1.
-        now_ms: that of the entry being applied.
-        next_ms: no key expires before it; `NEVER` if none does.
-        shift_ms: the date that clients see, minus this time.
-        shifted_index: of the entry that has set `shift_ms`; 0 if none has.
-    """
-
-    __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
-
-    def __init__(self) -> None:
-        self.index = 0
-        self.now_ms = 0
-        self.next_ms = NEVER
-        self.shift_ms = 0
-        self.shifted_index = 0
-
-    def time_of(self, date_ms: int) -> int:
-        """Returns the time of a client's date; at least 1, because 0 stands for no deadline."""
-        return max(1, date_ms - self.shift_ms)
-
-    def date_of(self, time_ms: int) -> int:
-        """Returns a time as a date for clients."""
-        return shifted(time_ms, self.shift_ms)
-
-
 class Database:
     """Values by key.
 
@@ -125,10 +82,7 @@ class Database:
         "_journal",
         "_ledger",
         "_mean_ttl_ms",
-        "_originals",
         "_recorded",
-        "_recorded_changes",
-        "_recorded_places",
         "_values",
         "_walk",
         "_walks",
@@ -138,11 +92,7 @@ class Database:
 
     def __init__(self, clock: Clock, ledger: Ledger, journal: Journal) -> None:
         self._journal = journal
-        self._recorded: dict[bytes, Stored | None] = {}  # what each changed key held
-        # The recorded keys that hold an original (see `journal`) that is neither short nor packed.
-        self._originals: set[bytes] = set()
-        self._recorded_changes: Changes | None = None
-        self._recorded_places: dict[int, int | None] = {}
+        self._recorded: KeyRecords | None = None
         self.changes = Changes()
         self.size = 0
         self._clock = clock
@@ -192,9 +142,9 @@ class Database:
     def set(self, key: bytes, value: Value, deadline_ms: int | None = None) -> None:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
         if self._journal.is_open:
-            value = self._record_replacement(key, value)
+            value = self._records().add_replacement(key, value, self.changes)
         key_hash = crc32(key)
-        self.changes.of_some[key_hash >> _CHANGE_SHIFT] = self._clock.index
+        self.changes.of_some[key_hash >> CHANGE_SHIFT] = self._clock.index
         if type(value) is not bytes:
             self._replace(key, self._values.get(key), value, deadline_ms)
             return
@@ -223,7 +173,7 @@ class Database:
         The key keeps its time to live. An empty collection removes it.
         """
         if self._journal.is_open:
-            self._record_replacement(key, value)
+            self._records().add_replacement(key, value, self.changes)
         if not len(value):
             self.delete(key)
             return
@@ -265,11 +215,10 @@ class Database:
         """Removes a key. Returns whether it existed."""
         if self._journal.is_open:
             if key in self._values:
-                self._record(key)
-                self._release(key)
+                self._records().add_removal(key, self.changes)
             else:
-                self._record_place(key)
-        self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
+                self._records().add_place(key, self.changes)
+        self.changes.of_some[crc32(key) >> CHANGE_SHIFT] = self._clock.index
         old = self._values.pop(key)
         if old is None:
             return False
@@ -313,7 +262,7 @@ class Database:
         """To be called before a value changes in place, so that a snapshot has the old one."""
         self._note_change(key)
         self._keep_for_walk(key, value)
-        if self._originals and key in self._originals and isinstance(value, Collection):
+        if self._holds_original(key) and isinstance(value, Collection):
             self._journal.add_collection(value)
 
     def _keep_for_walk(self, key: bytes, value: Value) -> None:
@@ -363,7 +312,7 @@ class Database:
             deadline_ms = self.deadline(key)
             self._values.set(key, value if deadline_ms is None else Expiring(value, deadline_ms))
         self._note_change(key)
-        if self._originals and key in self._originals:
+        if self._holds_original(key):
             self._journal.add_bytes(value, parts)
         return value
 
@@ -400,19 +349,19 @@ class Database:
         old = self._values.pop(key)
         assert old is not None
         self._forget(key, old, value)
-        is_original = key in self._originals
-        self._originals.discard(key)
+        is_original = self._holds_original(key)
+        if is_original:
+            self._records().originals.remove(key)
         return value, deadline_ms, is_original
 
     def _put_in(
         self, key: bytes, value: Value, deadline_ms: int | None, *, is_original: bool
     ) -> None:
         if self._journal.is_open:
-            self._record(key)
-            self._release(key)
+            self._records().add_removal(key, self.changes)
         self.set(key, value, deadline_ms)
         if is_original:
-            self._originals.add(key)
+            self._records().originals.add(key)
 
     def _let_go(self, value: Value) -> None:
         if self._walk is not None and (walk := self._walk()) is not None:
@@ -420,8 +369,8 @@ class Database:
 
     def _note_change(self, key: bytes) -> None:
         if self._journal.is_open:
-            self._record(key)
-        self.changes.of_some[crc32(key) >> _CHANGE_SHIFT] = self._clock.index
+            self._records().add(key, self.changes)
+        self.changes.of_some[crc32(key) >> CHANGE_SHIFT] = self._clock.index
 
     def note_change_of_all(self) -> None:
         """Notes that the database has another content than before."""
@@ -439,7 +388,7 @@ class Database:
         if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
             return True
         changes = self.changes
-        return max(changes.of_all, changes.of_some.get(crc32(key) >> _CHANGE_SHIFT, 0)) > since
+        return max(changes.of_all, changes.of_some.get(crc32(key) >> CHANGE_SHIFT, 0)) > since
 
     def _has_deadlines(self, key: bytes) -> bool:
         stored = self._values.get(key)
@@ -459,75 +408,19 @@ class Database:
 
     # ------------------------------------------------------------------ for the journal
 
-    def _record(self, key: bytes) -> None:
-        """Records what a key holds, before its first change."""
-        if key in self._recorded:
-            return
-        self._record_place(key)
-        stored = self._values.get(key)
-        size = RECORD_BYTES + len(key)
-        if stored is not None:
-            value = stored.value if type(stored) is Expiring else stored
-            if type(value) is Packed:
-                size += len(value.data)
-            elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
-                self._originals.add(key)
-            else:
-                size += len(value)
-                if isinstance(value, Growing):
-                    copy = bytes(value)
-                    stored = (
-                        Expiring(copy, stored.deadline_ms) if type(stored) is Expiring else copy
-                    )
-        self._recorded[key] = stored
-        self._journal.kept_bytes += size
-
-    def _record_place(self, key: bytes) -> None:
-        """Records when the place of a key in `changes` has changed last."""
-        if self._recorded_changes is None:
-            self._recorded_changes = self.changes
+    def _records(self) -> KeyRecords:
+        """Returns the records of the open journal, which begin with the first change."""
+        if self._recorded is None:
+            self._recorded = KeyRecords(self._journal, self._values, self.changes)
             self._journal.databases.append(self)
-        place = crc32(key) >> _CHANGE_SHIFT
-        # Undo drops the `Changes` of a later swap as a whole.
-        if self._recorded_changes is self.changes and place not in self._recorded_places:
-            self._recorded_places[place] = self.changes.of_some.get(place)
+        return self._recorded
 
-    def _original(self, key: bytes) -> Value | None:
-        """Returns the value of a key if it is an original, expired or not."""
-        stored = self._values.get(key) if key in self._originals else None
-        return None if stored is None else unpack(with_deadline(stored)[0])
-
-    def _release(self, key: bytes) -> None:
-        """Notes that the value of a recorded key is about to leave it."""
-        value = self._original(key)
-        if value is None:
-            return
-        self._originals.remove(key)
-        if isinstance(value, Collection):
-            self._journal.add_left(value)
-        else:
-            self._journal.kept_bytes += len(value)
-
-    def _record_replacement(self, key: bytes, value: Value) -> Value:
-        """Records that a key gets a value. Returns that value, or the original if it is equal."""
-        self._record(key)
-        if isinstance(value, Collection):
-            self._journal.count_members(value)
-        original = self._original(key)
-        if original is None:
-            return value
-        if isinstance(value, Collection):
-            if value is original and not value.is_small:
-                return value
-        # Which strings are one object differs between servers; which are equal does not.
-        elif value is original or (isinstance(original, String) and value == original):
-            return original
-        self._release(key)
-        return value
+    def _holds_original(self, key: bytes) -> bool:
+        return self._recorded is not None and key in self._recorded.originals
 
     def remove_recorded(self) -> None:
         """Removes the keys that have changed, and leaves the originals intact."""
-        for number, key in enumerate(self._recorded):
+        for number, key in enumerate(self._records().stored):
             if number % RECORDS_PER_PAUSE == 0:
                 pause_point()
             stored = self._values.pop(key)
@@ -538,37 +431,24 @@ class Database:
             if (
                 isinstance(value, Collection)
                 and len(value) > MAX_FREED_AT_ONCE
-                and not (key in self._originals or self._journal.has_left(value))
+                and not (self._holds_original(key) or self._journal.has_left(value))
             ):
                 self._ledger.free_later(value, value.counted_bytes)
 
     def restore_recorded(self) -> None:
         """Gives the removed keys what they held."""
-        for number, (key, stored) in enumerate(self._recorded.items()):
+        for number, (key, stored) in enumerate(self._records().stored.items()):
             if number % RECORDS_PER_PAUSE == 0:
                 pause_point()
             if type(stored) is Expiring:
                 self._replace(key, None, stored.value, stored.deadline_ms)
             elif stored is not None:
                 self._replace(key, None, stored, None)
-        assert self._recorded_changes is not None
-        indices = self._recorded_changes.of_some
-        for place, index in self._recorded_places.items():
-            if index is None:
-                del indices[place]
-            else:
-                indices[place] = index
+        self._records().restore_changes()
 
     def end_recording(self) -> None:
-        recorded = self._recorded
-        while len(recorded) > RECORDS_PER_PAUSE:
-            for _ in range(RECORDS_PER_PAUSE):
-                self._originals.discard(recorded.popitem()[0])
-            pause_point()
-        recorded.clear()
-        self._originals.clear()
-        self._recorded_places.clear()
-        self._recorded_changes = None
+        self._records().free()
+        self._recorded = None
 
     # ------------------------------------------------------------------ all keys
 

@@ -7,14 +7,29 @@ written again and again.
 """
 
 from typing import Final, Protocol
+from zlib import crc32
 
 from quorate.kv.data.collection import Collection
-from quorate.kv.data.values import Growing
+from quorate.kv.data.hashed_dict import HashedDict
+from quorate.kv.data.packing import unpack
+from quorate.kv.data.values import (
+    CHANGE_SHIFT,
+    Changes,
+    Expiring,
+    Growing,
+    Packed,
+    Stored,
+    String,
+    Value,
+    with_deadline,
+)
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
 """The computed memory of a record, without its key or bytes. It belongs to level 7."""
 RECORDS_PER_PAUSE: Final = 128
+_SHORT_BYTES: Final = 256
+"""A string up to this length is recorded whole, as a packed collection is."""
 
 
 class Journaled(Protocol):
@@ -67,7 +82,7 @@ class _OldBytes:
 
 
 class Journal:
-    """The originals that have changed in place or left their keys. Each database records its keys.
+    """The originals that have changed in place or left their keys. `KeyRecords` has the keys.
 
     Attributes:
         is_open: whether changes are recorded.
@@ -150,4 +165,111 @@ class Journal:
             pause_point()
         while self._strings:
             self._strings.popitem()
+            pause_point()
+
+
+class KeyRecords:
+    """What the keys of one database held before their first change in a recording.
+
+    Methods that add a record take the database's present `Changes`.
+
+    Args:
+        journal: of all databases.
+        values: of the database.
+        changes: of the database, at its first change.
+
+    Attributes:
+        stored: what each changed key held.
+        originals: those of them that still hold an original that is neither short nor packed.
+    """
+
+    def __init__(self, journal: Journal, values: HashedDict[Stored], changes: Changes) -> None:
+        self.stored: dict[bytes, Stored | None] = {}
+        self.originals: set[bytes] = set()
+        self._journal = journal
+        self._values = values
+        self._changes = changes
+        self._places: dict[int, int | None] = {}
+
+    def add(self, key: bytes, changes: Changes) -> None:
+        """Records what a key holds, before it changes."""
+        if key in self.stored:
+            return
+        self.add_place(key, changes)
+        stored = self._values.get(key)
+        size = RECORD_BYTES + len(key)
+        if stored is not None:
+            value = stored.value if type(stored) is Expiring else stored
+            if type(value) is Packed:
+                size += len(value.data)
+            elif isinstance(value, Collection) or len(value) > _SHORT_BYTES:
+                self.originals.add(key)
+            else:
+                size += len(value)
+                if isinstance(value, Growing):
+                    copy = bytes(value)
+                    stored = (
+                        Expiring(copy, stored.deadline_ms) if type(stored) is Expiring else copy
+                    )
+        self.stored[key] = stored
+        self._journal.kept_bytes += size
+
+    def add_place(self, key: bytes, changes: Changes) -> None:
+        """Records only when the place of a key in `changes` has changed last."""
+        place = crc32(key) >> CHANGE_SHIFT
+        # Undo drops the `Changes` of a later swap as a whole.
+        if changes is self._changes and place not in self._places:
+            self._places[place] = changes.of_some.get(place)
+
+    def add_removal(self, key: bytes, changes: Changes) -> None:
+        """Records that the value of a key is about to leave it."""
+        self.add(key, changes)
+        self._release(key)
+
+    def add_replacement(self, key: bytes, value: Value, changes: Changes) -> Value:
+        """Records that a key gets a value. Returns that value, or the original if it is equal."""
+        self.add(key, changes)
+        if isinstance(value, Collection):
+            self._journal.count_members(value)
+        original = self._original(key)
+        if original is None:
+            return value
+        if isinstance(value, Collection):
+            if value is original and not value.is_small:
+                return value
+        # Which strings are one object differs between servers; which are equal does not.
+        elif value is original or (isinstance(original, String) and value == original):
+            return original
+        self._release(key)
+        return value
+
+    def _original(self, key: bytes) -> Value | None:
+        """Returns the value of a key if it is an original, expired or not."""
+        stored = self._values.get(key) if key in self.originals else None
+        return None if stored is None else unpack(with_deadline(stored)[0])
+
+    def _release(self, key: bytes) -> None:
+        value = self._original(key)
+        if value is None:
+            return
+        self.originals.remove(key)
+        if isinstance(value, Collection):
+            self._journal.add_left(value)
+        else:
+            self._journal.kept_bytes += len(value)
+
+    def restore_changes(self) -> None:
+        """Gives the recorded places their old indices."""
+        indices = self._changes.of_some
+        for place, index in self._places.items():
+            if index is None:
+                del indices[place]
+            else:
+                indices[place] = index
+
+    def free(self) -> None:
+        """Frees all but a few records, with pause points."""
+        while len(self.stored) > RECORDS_PER_PAUSE:
+            for _ in range(RECORDS_PER_PAUSE):
+                self.originals.discard(self.stored.popitem()[0])
             pause_point()

@@ -3,12 +3,13 @@
 from collections import deque
 from typing import Final
 
-from quorate.kv.data.changes import Changes
-from quorate.kv.data.database import NEVER, Clock, Database
+from quorate.kv.data.clock import NEVER, Clock
+from quorate.kv.data.database import Database
 from quorate.kv.data.events import EventStream
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.script_store import ScriptStore
+from quorate.kv.data.values import Changes
 from quorate.kv.errors import CommandError
 from quorate.kv.work import DEFAULT_MAX_WORK_MS
 from quorate.protocol.levels import Since

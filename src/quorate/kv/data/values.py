@@ -1,6 +1,6 @@
-"""What a key can hold, and the forms in which a database keeps it."""
+"""What a key can hold, and the forms in which a database keeps that and its last change."""
 
-from typing import TypeAlias, final
+from typing import Final, TypeAlias, final
 
 import msgspec
 
@@ -138,3 +138,23 @@ def wrong_type() -> CommandError:
     """Returns the error of a command for another type of value."""
     text = "Operation against a key holding the wrong kind of value"
     return CommandError(text, code="WRONGTYPE")
+
+
+CHANGE_SHIFT: Final = 20
+"""Leaves 12 bits of a hash: few keys that change share a place with one that is watched."""
+
+
+class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """When the keys of a database changed last: the indices of entries.
+
+    Attributes:
+        of_all: the entry that replaced all keys, or 0.
+        of_some: by the first bits of the hash of a key.
+    """
+
+    of_all: int = 0
+    of_some: dict[int, int] = msgspec.field(default_factory=dict)
+
+    def copy(self) -> "Changes":
+        """Returns the changes as of now, without those of level 1, which has no indices."""
+        return Changes(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})

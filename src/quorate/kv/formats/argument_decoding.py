@@ -1,4 +1,4 @@
-"""Decodes the words of a command in parts: a million take 50 ms in one call of the decoder."""
+"""Decodes the arguments of a command in parts: a million take 50 ms in one call of the decoder."""
 
 from typing import Final
 
@@ -17,7 +17,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 def decode_arguments(encoded: msgspec.Raw) -> list[bytes]:
-    """Returns the words of an array, or raises `msgspec.DecodeError`. It may pause."""
+    """Returns the arguments of an array, or raises `msgspec.DecodeError`. It may pause."""
     view = memoryview(encoded)
     if view[0] != _LONG_ARRAY:
         return _decode(encoded)

@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from quorate.kv.data.changes import Changes
+from quorate.kv.data.values import Changes
 from quorate.kv.formats.snapshot import decode_section
 
 _HASH_BYTES = 16

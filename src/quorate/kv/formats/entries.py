@@ -1,7 +1,7 @@
 """Commands and replies as they stand in the log and in sessions, from level 2 on.
 
-Both are MessagePack, by msgspec. A command keeps the words that the client sent. Frequent replies
-are the same bytes as at level 1, so that a reply that was stored then can still be read.
+Both are MessagePack, by msgspec. A command keeps the arguments that the client sent. Frequent
+replies are the same bytes as at level 1, so that a reply that was stored then can still be read.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -51,7 +51,7 @@ class LongRequest(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
-    encoded_words: msgspec.Raw
+    encoded_arguments: msgspec.Raw
 
 
 class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -77,7 +77,7 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     Attributes:
         user: see `LoggedCommand`.
         watched: if one of these keys has changed, nothing is executed.
-        calls: the database and the words of each command.
+        calls: the database and the arguments of each command.
     """
 
     user: str
@@ -212,8 +212,8 @@ def _unpack(code: int, data: memoryview) -> Reply:
     text = str(data, "utf-8")
     if code == _STATUS:
         return OK if text == OK.text else SimpleString(text)
-    word, _, rest = text.partition(" ")
-    return ErrorReply(word, rest)
+    prefix, _, rest = text.partition(" ")
+    return ErrorReply(prefix, rest)
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -312,8 +312,8 @@ def decode_reply(data: bytes) -> Reply:
             text = "the write was executed once, and its reply is no longer kept"
             return ErrorReply("EXECUTED", text)
         case Failure(text=text):
-            code, _, rest = text.partition(" ")
-            return ErrorReply(code, rest)
+            prefix, _, rest = text.partition(" ")
+            return ErrorReply(prefix, rest)
         case Answer(value=value):
             return value  # type: ignore[no-any-return]  # what `_pack` has made
 

@@ -7,7 +7,6 @@ from typing import Any
 import msgspec
 
 from quorate.kv.acl.users import Users
-from quorate.kv.data.changes import Changes
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
@@ -18,7 +17,7 @@ from quorate.kv.data.packing import unpack
 from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.values import Packed, String, encodable, with_deadline
+from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
 from quorate.kv.errors import MalformedError
 from quorate.kv.string_parts import frozen
 from quorate.kv.work import DEFAULT_MAX_WORK_MS

@@ -7,4 +7,7 @@ a guard before it. Memory is counted too (`memory.lua`), so the allocator never 
 The place at which a script meets its limit follows from each instruction of the `.lua` files. Any
 change to their code, or to a price, therefore needs a new level. Each level has a state of Lua of
 its own, and `host.Rules` names the files that differ.
+
+The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the table
+`redis`, and a run) and `limits/` (what each level counts).
 """

@@ -1,4 +1,4 @@
-"""Replies as values of Lua, and values of Lua as words and replies."""
+"""Replies as values of Lua, and values of Lua as arguments and replies."""
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -33,8 +33,8 @@ _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
 _Content = Sequence[object] | dict[Any, object]
 
 
-def words_of(values: Sequence[Any]) -> list[bytes]:
-    """Returns strings and numbers as the words of a command."""
+def arguments_of(values: Sequence[Any]) -> list[bytes]:
+    """Returns strings and numbers as the arguments of a command."""
     arguments = []
     for value in values:
         if type(value) is bytes:

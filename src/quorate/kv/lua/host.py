@@ -13,12 +13,12 @@ class Rules(NamedTuple):
     """What differs between levels.
 
     Attributes:
-        first_files: of Lua, loaded before the libraries.
+        first_files: of Lua in `limits/`, loaded before the libraries.
         last_files: loaded after them.
         units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
         max_source_bytes: of one text.
         max_compile_steps: of one text.
-        max_words: of one `redis.call`.
+        max_arguments: of one `redis.call`.
         max_repetitions: in a pattern.
         units_at_once: tables of a dearer reply are filled with pauses, which decides their layout.
         counts_memory: whether memory has a limit of its own.
@@ -29,7 +29,7 @@ class Rules(NamedTuple):
     units_per_step: int
     max_source_bytes: int
     max_compile_steps: int
-    max_words: int
+    max_arguments: int
     max_repetitions: int
     units_at_once: int
     counts_memory: bool
@@ -41,7 +41,7 @@ LEVEL_6: Final = Rules(
     units_per_step=15,
     max_source_bytes=256 * 1024,
     max_compile_steps=140_000,
-    max_words=7_990,
+    max_arguments=7_990,
     max_repetitions=200,
     units_at_once=2**31,
     counts_memory=False,
@@ -52,7 +52,7 @@ LEVEL_7: Final = Rules(
     units_per_step=8,
     max_source_bytes=2 * 1024 * 1024,
     max_compile_steps=1_500_000,
-    max_words=1_000_000,
+    max_arguments=1_000_000,
     max_repetitions=5_000,
     units_at_once=20_000,
     counts_memory=True,

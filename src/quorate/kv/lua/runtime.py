@@ -10,19 +10,19 @@ from typing import Any, Final, NamedTuple, NoReturn
 from lupa.lua51 import LuaRuntime
 
 from quorate.kv.errors import CommandError
-from quorate.kv.lua import compiler, elementary, long_strings, printing
+from quorate.kv.lua import compiler, elementary, strings
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     ITEM_BYTES,
     ITEM_UNITS,
     Converter,
     Tables,
+    arguments_of,
     as_line,
     error_text,
     items_of,
     lua_bytes,
     read_result,
-    words_of,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
 from quorate.kv.lua.similar_strings import HASHED_BYTES, MAX_SAMPLED_BYTES, SimilarStrings
@@ -65,13 +65,13 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
     b"too_much_memory": _too_much_memory,
     b"call_with_list": lambda call, arguments: call(*arguments.values()),
     b"error_text": error_text,
-    b"join": lambda parts: long_strings.join(items_of(parts)),
-    b"reverse": long_strings.reverse,
-    b"sha1hex": long_strings.sha1hex,
-    b"lower": partial(long_strings.convert, bytes.lower),
-    b"upper": partial(long_strings.convert, bytes.upper),
-    b"format_float": printing.format_float,
-    b"format_unsigned": printing.format_unsigned,
+    b"join": lambda parts: strings.join(items_of(parts)),
+    b"reverse": strings.reverse,
+    b"sha1hex": strings.sha1hex,
+    b"lower": partial(strings.convert, bytes.lower),
+    b"upper": partial(strings.convert, bytes.upper),
+    b"format_float": strings.format_float,
+    b"format_unsigned": strings.format_unsigned,
     b"calculate": elementary.calculate,
 }
 
@@ -85,7 +85,7 @@ _SPARE_BYTES: Final = 4 * 1024 * 1024
 """From level 7 on, more is checked for when it is needed."""
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
 _MERGING_BYTES: Final = 4096
-_MAX_SINGLE_WORDS: Final = 32
+_MAX_SINGLE_ARGUMENTS: Final = 32
 _SHORT_STEPS: Final = 5_000
 _RUNS_PER_CHECK: Final = 32
 """To check for that memory takes a third of a short run, which uses up hardly any."""
@@ -134,13 +134,20 @@ class Runtime:
                 b"run": self._table(),
                 b"UNITS_PER_STEP": rules.units_per_step,
                 b"MAX_SAMPLED_BYTES": MAX_SAMPLED_BYTES,
-                b"MAX_WORDS": rules.max_words,
+                b"MAX_WORDS": rules.max_arguments,
                 b"MAX_REPETITIONS": rules.max_repetitions,
             }
         )
-        for name in (*rules.first_files, *_CORE, *_LIBRARIES, *_INTERFACE, *rules.last_files):
-            self._load(name, sandbox)
-        self._compile, self._run, self._tidy = self._load("running", sandbox)
+        for folder, names in (
+            ("limits", rules.first_files),
+            ("core", _CORE),
+            ("libraries", _LIBRARIES),
+            ("interface", _INTERFACE),
+            ("limits", rules.last_files),
+        ):
+            for name in names:
+                self._load(f"{folder}/{name}", sandbox)
+        self._compile, self._run, self._tidy = self._load("interface/running", sandbox)
         self._make_room = sandbox[b"make_room_for_reply"]
 
     def _helpers(self, rules: Rules) -> dict[bytes, Callable[..., object]]:
@@ -198,7 +205,7 @@ class Runtime:
         self._host = host
         try:
             left, limit, long_result, *result = self._run(
-                task, body, longest_code, host.max_bytes, name, *self._take_words(*arguments)
+                task, body, longest_code, host.max_bytes, name, *self._take_arguments(*arguments)
             )
         finally:
             del self._host
@@ -218,27 +225,31 @@ class Runtime:
                 del long_result
                 self._tidy(True)
 
-    def _take_words(self, keys: Sequence[bytes], arguments: Sequence[bytes]) -> tuple[object, ...]:
-        """Returns the budget that is left, and the words in a form that `running.lua` takes."""
-        host, words = self._host, [*keys, *arguments]
-        size = sum(map(len, words))
+    def _take_arguments(
+        self, keys: Sequence[bytes], arguments: Sequence[bytes]
+    ) -> tuple[object, ...]:
+        """Returns the budget that is left, and keys and arguments as `running.lua` takes them."""
+        host, texts = self._host, [*keys, *arguments]
+        size = sum(map(len, texts))
         budget = units = (host.max_steps - host.steps) * self._units_per_step - _RUN_UNITS
-        units -= _ARGUMENT_UNITS * len(words) + size // BYTES_PER_UNIT
-        self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * len(words)
+        units -= _ARGUMENT_UNITS * len(texts) + size // BYTES_PER_UNIT
+        self._command_units, self._reply_bytes = 0, size + ITEM_BYTES * len(texts)
         if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
             if self._reply_bytes > host.max_bytes:
                 raise LimitError(_too_much_memory(host.max_bytes).decode())
             _check_memory(_SPARE_BYTES + self._reply_bytes)
-        for word in words:
-            if units >= 0 and len(word) >= HASHED_BYTES:
-                units -= self._strings.add(word)
+        for text in texts:
+            if units >= 0 and len(text) >= HASHED_BYTES:
+                units -= self._strings.add(text)
                 if self._reply_bytes > _SMALL_BYTES:
                     pause_point()
         if units < 0:  # the run ends at once
             return units, 0
         price, tables = budget - units, self._tables
-        if len(words) <= _MAX_SINGLE_WORDS and price <= tables.units_at_once:  # quicker than tables
-            return units, len(keys), *words
+        if (
+            len(texts) <= _MAX_SINGLE_ARGUMENTS and price <= tables.units_at_once
+        ):  # quicker than tables
+            return units, len(keys), *texts
         return units, tables.make(keys, price), tables.make(arguments, price)
 
     def _call(
@@ -248,7 +259,7 @@ class Runtime:
         host, units_per_step = self._host, self._units_per_step
         host.steps = before = host.max_steps - int(left) // units_per_step
         try:
-            reply = host.call(words_of(values))
+            reply = host.call(arguments_of(values))
         except BaseException as error:  # the budget may end before Lua has passed it on
             self._raised = error
             raise
@@ -274,7 +285,7 @@ class Runtime:
     def _may_call(self, left: float, *values: bytes | float) -> tuple[int, bool | None]:
         host = self._host
         host.steps = before = host.max_steps - int(left) // self._units_per_step
-        may = host.may_call(words_of(values))
+        may = host.may_call(arguments_of(values))
         return (host.steps - before) * self._units_per_step, may
 
     def _checkpoint(self) -> tuple[int, int]:

@@ -103,7 +103,7 @@ PROBES = (
 
 
 class _EchoHost:
-    """Answers each command with its last word."""
+    """Answers each command with its last argument."""
 
     def __init__(self) -> None:
         self.steps = self.seed = self.calls = 0
@@ -113,7 +113,7 @@ class _EchoHost:
         self.calls += 1
         return arguments[-1]
 
-    def may_call(self, _words: list[bytes], /) -> bool:
+    def may_call(self, _arguments: list[bytes], /) -> bool:
         return True
 
     def log(self, level: int, text: bytes, /) -> None:

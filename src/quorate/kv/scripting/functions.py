@@ -33,7 +33,7 @@ _DUMP_HEAD_BYTES: Final = 8
 
 
 def _fcall(
-    context: Context, name: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+    context: Context, name: bytes, numkeys: bytes, rest: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
     found = context.keyspace.scripts.functions.get(name.lower())
     if found is None:
@@ -41,7 +41,7 @@ def _fcall(
     if not is_integer(numkeys):
         raise CommandError("Bad number of keys provided")
     library, function = found
-    keys, arguments = split_keys(int(numkeys), words)
+    keys, arguments = split_keys(int(numkeys), rest)
     run = partial(
         context.keyspace.scripts.sandbox(context.level).run_function,
         library.source,
@@ -50,7 +50,7 @@ def _fcall(
         arguments,
     )
     host = ScriptHost(context, function.flags, is_read_only=is_read_only)
-    return host.run(run, cost_key(name, words))
+    return host.run(run, cost_key(name, rest))
 
 
 @_running(

@@ -37,7 +37,7 @@ _HASHED_PER_STEP: Final = 32
 _LOOKUP_STEPS: Final = 5
 _COMPILE_STEPS: Final = 500
 _MOST_STEPS_PER_BYTE: Final = 64
-_WORD_BYTES: Final = 32
+_ARGUMENT_BYTES: Final = 32
 _SMALL_CALL_BYTES: Final = 1024
 
 
@@ -47,7 +47,7 @@ def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
     Each doubling of their size has a key of its own: that a script was quick with one item says
     nothing about a batch of a thousand.
     """
-    size = sum(map(len, arguments)) + _WORD_BYTES * len(arguments)
+    size = sum(map(len, arguments)) + _ARGUMENT_BYTES * len(arguments)
     return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
 
 
@@ -93,9 +93,9 @@ def _keep(context: Context, sha: bytes, source: bytes, *, is_loaded: bool) -> Sa
 
 
 def _eval(
-    context: Context, source: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+    context: Context, source: bytes, numkeys: bytes, rest: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
-    keys, arguments = split_keys(parse_integer(numkeys), words)
+    keys, arguments = split_keys(parse_integer(numkeys), rest)
     sha = _name_of(context, source)
     script = _keep(context, sha, source, is_loaded=False)
     run = partial(
@@ -106,14 +106,14 @@ def _eval(
         arguments,
     )
     host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-    return host.run(run, cost_key(source, words))
+    return host.run(run, cost_key(source, rest))
 
 
 def _evalsha(
-    context: Context, sha: bytes, numkeys: bytes, words: tuple[bytes, ...], *, is_read_only: bool
+    context: Context, sha: bytes, numkeys: bytes, rest: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
     if len(sha) == _SHA_BYTES:
-        keys, arguments = split_keys(parse_integer(numkeys), words)
+        keys, arguments = split_keys(parse_integer(numkeys), rest)
         script = context.keyspace.scripts.use(sha.lower())
         if script is not None:
             run = partial(
@@ -124,7 +124,7 @@ def _evalsha(
                 arguments,
             )
             host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-            return host.run(run, cost_key(sha, words))
+            return host.run(run, cost_key(sha, rest))
     raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
 
 
@@ -183,7 +183,7 @@ def exists(context: Context, *shas: bytes) -> Reply:
 
 @_SCRIPT.define("FLUSH [ASYNC | SYNC]", "Remove all scripts.")
 def flush(context: Context, *mode: bytes) -> Reply:
-    if [word.upper() for word in mode] not in ([], [b"ASYNC"], [b"SYNC"]):
+    if [each.upper() for each in mode] not in ([], [b"ASYNC"], [b"SYNC"]):
         raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
     context.keyspace.scripts.flush_scripts()
     return OK

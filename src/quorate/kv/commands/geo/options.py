@@ -21,8 +21,8 @@ _CENTRES = frozenset({b"FROMMEMBER", b"FROMLONLAT"})
 _SHAPES = frozenset({b"BYRADIUS", b"BYBOX"})
 
 
-def _number(word: bytes, error: str = "value is not a valid float") -> float:
-    number = parse_double(word)
+def _number(argument: bytes, error: str = "value is not a valid float") -> float:
+    number = parse_double(argument)
     if number is None:
         raise CommandError(error)
     return number
@@ -35,8 +35,8 @@ def parse_position(longitude: bytes, latitude: bytes) -> Position:
     return east, north
 
 
-def parse_unit_m(word: bytes) -> float:
-    unit_m = _UNITS_M.get(word.upper())
+def parse_unit_m(argument: bytes) -> float:
+    unit_m = _UNITS_M.get(argument.upper())
     if unit_m is None:
         raise CommandError("unsupported unit provided. please use M, KM, FT, MI")
     return unit_m

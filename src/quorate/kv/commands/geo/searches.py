@@ -68,7 +68,7 @@ _SEARCH = (
 def _search_in(
     context: Context, key: bytes, arguments: tuple[bytes, ...], destination: bytes | None = None
 ) -> Search:
-    """Returns a search that has yet to parse these words."""
+    """Returns a search that has yet to parse these arguments."""
     context.spend(_AREA_STEPS + _ARGUMENT_STEPS * len(arguments))
     return Search(context.collection(key, SortedSet), destination)
 
@@ -199,9 +199,9 @@ def geosearchstore(context: Context, destination: bytes, source: bytes, *argumen
 def _radius_keys(first_option: int, arguments: list[bytes]) -> UsedKeys:
     used = [(arguments[1], READ)]
     options = iter(arguments[first_option:])
-    for word in options:
+    for argument in options:
         pause_point()
-        if word.upper() in {b"STORE", b"STOREDIST"}:
+        if argument.upper() in {b"STORE", b"STOREDIST"}:
             used += [(key, WRITE) for key in islice(options, 1)]
     return used
 

@@ -97,23 +97,23 @@ def _operations(context: Context, arguments: tuple[bytes, ...]) -> list[_Operati
     return caps.bitfield_operations(context, _parse(context, arguments))
 
 
-def _parse(context: Context, words: tuple[bytes, ...]) -> Iterator[_Operation]:
+def _parse(context: Context, arguments: tuple[bytes, ...]) -> Iterator[_Operation]:
     overflow, position = b"WRAP", 0
-    while position < len(words):
+    while position < len(arguments):
         pause_point()
-        name = words[position].upper()
+        name = arguments[position].upper()
         length = _LENGTHS.get(name, 0)
-        arguments = words[position + 1 : position + length]
-        if not length or len(arguments) < length - 1:
+        operands = arguments[position + 1 : position + length]
+        if not length or len(operands) < length - 1:
             raise CommandError("syntax error")
         position += length
         if name == b"OVERFLOW":
-            overflow = arguments[0].upper()
+            overflow = operands[0].upper()
             if overflow not in _OVERFLOWS:
                 raise CommandError("Invalid OVERFLOW type specified")
             continue
-        field = _field(context, arguments[0], arguments[1])
-        number = parse_integer(arguments[2]) if length == _LENGTHS[b"SET"] else 0
+        field = _field(context, operands[0], operands[1])
+        number = parse_integer(operands[2]) if length == _LENGTHS[b"SET"] else 0
         yield _Operation(name, field, overflow, number)
 
 
@@ -140,7 +140,7 @@ def _each(operations: list[_Operation]) -> Iterator[_Operation]:
 
 def _key_of_bitfield(arguments: list[bytes]) -> UsedKeys:
     writes = any(
-        word[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(arguments[2:]) for word in part
+        each[:7].upper() in {b"SET", b"INCRBY"} for part in in_parts(arguments[2:]) for each in part
     )
     return [(arguments[1], READ | WRITE if writes else READ)]
 

@@ -1,4 +1,8 @@
-"""What the libraries leave to Python, for strings of any length: it has pause points."""
+"""What Lua's string libraries leave to Python.
+
+That is work on long strings, which needs pause points, and the digits of `string.format` where
+those of C depend on the processor or the locale.
+"""
 
 import hashlib
 import io
@@ -42,3 +46,14 @@ def sha1hex(text: bytes) -> bytes:
     for part in _parts(text):
         digest.update(part)
     return digest.hexdigest().encode()
+
+
+def format_float(directive: bytes, precision: int, value: float) -> bytes:
+    """Returns the digits without a sign."""
+    return directive % (precision, abs(float(value)))
+
+
+def format_unsigned(directive: bytes, value: float) -> bytes:
+    """Returns the digits of the lowest 64 bits."""
+    # On ARM, lupa hands 2**63 over as the integer 2**63 - 1, because its cast saturates there.
+    return directive % (int(float(value)) % 2**64)

@@ -1,0 +1,41 @@
+"""The time by which keys expire."""
+
+NEVER = 2**63
+"""Later than any deadline."""
+
+
+def shifted(time_ms: int, shift_ms: int) -> int:
+    """Returns a time as a date for clients, which take no integer of more than 64 bits."""
+    return min(time_ms + shift_ms, NEVER - 1)
+
+
+class Clock:
+    """The time by which keys expire, in milliseconds.
+
+    All deadlines are kept in this time, which never goes back. A date from a client or for a client
+    differs from it by `shift_ms`, once an operator has corrected the cluster's date.
+
+    Attributes:
+        index: of the entry being applied; 0 at level 1.
+        now_ms: that of the entry being applied.
+        next_ms: no key expires before it; `NEVER` if none does.
+        shift_ms: the date that clients see, minus this time.
+        shifted_index: of the entry that has set `shift_ms`; 0 if none has.
+    """
+
+    __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
+
+    def __init__(self) -> None:
+        self.index = 0
+        self.now_ms = 0
+        self.next_ms = NEVER
+        self.shift_ms = 0
+        self.shifted_index = 0
+
+    def time_of(self, date_ms: int) -> int:
+        """Returns the time of a client's date; at least 1, because 0 stands for no deadline."""
+        return max(1, date_ms - self.shift_ms)
+
+    def date_of(self, time_ms: int) -> int:
+        """Returns a time as a date for clients."""
+        return shifted(time_ms, self.shift_ms)
