@@ -5,10 +5,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from quorate.kv.lua.printing import format_unsigned
 from tests.support.running import error_of, quorate
 
 from quorate.kv.lua.self_check import PROBES, TESTED_LUPA, compute_checksums
+from quorate.kv.lua.strings import format_unsigned
 
 OTHER_LUA = """
 import lupa.lua51

@@ -246,10 +246,8 @@ class Runtime:
         if units < 0:  # the run ends at once
             return units, 0
         price, tables = budget - units, self._tables
-        if (
-            len(texts) <= _MAX_SINGLE_ARGUMENTS and price <= tables.units_at_once
-        ):  # quicker than tables
-            return units, len(keys), *texts
+        if len(texts) <= _MAX_SINGLE_ARGUMENTS and price <= tables.units_at_once:
+            return units, len(keys), *texts  # quicker than tables
         return units, tables.make(keys, price), tables.make(arguments, price)
 
     def _call(

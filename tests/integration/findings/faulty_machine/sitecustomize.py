@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.lua import printing
+from quorate.kv.lua import strings
 
 _FAULTS = Path(os.environ["FAULTS"])
 
@@ -32,5 +32,5 @@ def _spoil_memory():
     order.unlink()
 
 
-printing.float = _cast_like_another_processor
+strings.float = _cast_like_another_processor
 threading.Thread(target=_spoil_memory, daemon=True).start()
