@@ -17,6 +17,12 @@ def generated_note(source: str) -> str:
     return f"<!-- `make reference` writes this from {source}. -->\n"
 
 
+def after_written_part(path: Path, source: str, text: str) -> dict[Path, str]:
+    """Returns a page that keeps what the file has before its note, and continues with `text`."""
+    note = generated_note(source)
+    return {path: path.read_text("utf-8").partition(note)[0] + note + text}
+
+
 def all_pages() -> dict[Path, str]:
     pages = {}
     for module in pkgutil.iter_modules(__path__):

@@ -4,12 +4,12 @@ import msgspec
 
 
 class DifferenceStatus(msgspec.Struct, frozen=True):
-    """A place at which this node differs from others.
+    """An entry at which this node differs from others.
 
     Attributes:
         kind: `replies` or `contents`.
-        index: of the entry.
-        nodes: those others.
+        index: the entry's index.
+        nodes: the nodes from which it differs.
     """
 
     kind: str
@@ -23,16 +23,17 @@ class DifferenceStatus(msgspec.Struct, frozen=True):
 
 
 class ComparisonStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The comparison, as one node sees it.
+    """The comparison of the replicas, as this node sees it.
 
     Attributes:
         replies_index: the last entry at which it has compared replies with another member.
-        period_s: of rounds; 0 if there are no periodic ones.
-        proposed_index: the last round that it has begun as the present leader.
-        round_index: of the latest round that it has applied; 0 if there was none since its start.
-        round_state: see `RoundState`; empty without a round.
-        digest: of its contents at that index, in hexadecimal; empty unless it is done.
-        overdue_ms: for how long its contents were not compared, if that is far too long; else 0.
+        period_s: the time between two rounds; 0 if there are no periodic ones.
+        proposed_index: the last round that it has begun as the current leader.
+        round_index: the latest round that it has applied; 0 if there was none since its start.
+        round_state: `computing`, `done`, `snapshotting`, `left-out` or `missed`; empty without a
+            round.
+        digest: the digest of its contents in that round, in hexadecimal; empty until it is done.
+        overdue_ms: the time since its contents were compared, if that is far too long; otherwise 0.
         undecided: its first difference from a serving node on which no majority agrees.
     """
 
@@ -51,7 +52,7 @@ class Quarantine(msgspec.Struct, frozen=True):
 
     Attributes:
         cause: a clause such as "its data differs from that of nodes 1 and 3 at index 812".
-        since_ms: what the machine's clock showed then, in milliseconds since 1970; 0 if unknown.
+        since_ms: when it began, in Unix milliseconds by the machine's clock; 0 if unknown.
     """
 
     cause: str

@@ -8,7 +8,12 @@ Name = Annotated[str, msgspec.Meta(max_length=256)]
 
 
 class Predecessor(msgspec.Struct, frozen=True):
-    """A cluster that another was restored or recovered from; `identity` is empty if it had none."""
+    """A cluster that another one was restored or recovered from.
+
+    Attributes:
+        cluster_id: its id.
+        identity: its identity; empty if it had none.
+    """
 
     cluster_id: Name
     identity: Name

@@ -15,13 +15,13 @@ LINK_NOT_MADE = "it was not made yet"
 
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
-    """How far a snapshot has come that is being taken, received, restored or sent.
+    """The progress of a snapshot that is being taken, received, restored or sent.
 
     Attributes:
-        index: of the last entry of the log that it covers.
-        offset: how many of its bytes are done.
-        size: of all of it, in bytes; None if that is not known yet.
-        to: to which node it is sent, if it is.
+        index: the last log entry that it covers.
+        offset: the bytes that are done.
+        size: its total size in bytes; None if that is not known yet.
+        to: the node to which it is sent; None otherwise.
     """
 
     index: int
@@ -31,22 +31,21 @@ class SnapshotProgress(msgspec.Struct, frozen=True):
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
-    """A member of the cluster, as one node knows it.
+    """A member of the cluster, as this node knows it.
 
     Attributes:
         id: its number.
-        votes: whether it is a voter; else it is a learner.
-        is_promoting: a learner that the leader makes a voter as soon as it has caught up.
+        votes: true for a voter, false for a learner.
+        is_promoting: whether it is a learner that becomes a voter once it has caught up.
         peer_address: where other nodes reach it.
         client_address: where clients reach it.
-        data_id: of its data directory; empty until that is known.
-        match_index: up to where its log is known to be as the leader's; None if this node does not
-            lead, or is the member itself.
-        silent_ms: for how long it has answered nothing; None if `match_index` is.
-        is_in_touch: whether that is less than the leader's election timeout, and its link was not
-            lost since; None if `match_index` is.
-        answer_ms: how long one of its last answers took; None also from an earlier release.
-        latest_level: the latest level that it offers; None if it was not heard yet.
+        data_id: the id of its data directory; empty until that is known.
+        match_index: the index up to which its log equals the leader's. Only the leader reports this
+            and the next three fields, for the other members; otherwise they are None.
+        silent_ms: the time since its last answer.
+        is_in_touch: whether it has answered within an election timeout, and its link is still up.
+        answer_ms: how long a recent answer took.
+        latest_level: the latest feature level that it offers; None before the first contact.
         is_far_behind: whether this node leads, and the member needs a snapshot or much of the log.
     """
 
@@ -65,15 +64,14 @@ class MemberStatus(msgspec.Struct, frozen=True):
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
-    """A node's own connection to another one, over which it sends.
+    """The connection over which this node sends to another one.
 
     Attributes:
         to: the other node.
-        is_up: whether there is one.
-        is_refused: there is none because one of the two does not talk to the other.
-        trouble: why there is none, as far as that is known, and if it is refused, what to do; empty
-            if there is one.
-        losses: how often a connection was lost in the last 10 minutes.
+        is_up: whether the connection is open.
+        is_refused: whether one of the two nodes refuses the other.
+        trouble: why it is down, and after a refusal what to do; empty while it is up.
+        losses: how often it was lost in the last 10 minutes.
     """
 
     to: int
@@ -84,14 +82,14 @@ class LinkStatus(msgspec.Struct, frozen=True):
 
 
 class CertificateStatus(msgspec.Struct, frozen=True):
-    """A certificate that a node uses for new connections, or a list of revocations.
+    """A certificate or revocation list that the node uses for new connections.
 
     Attributes:
         kind: `node`, `authority` or `revocations`.
-        subject: its name; for revocations, that of their authority.
-        file: from which it was read.
-        expires_ms: the end of its validity, in milliseconds since 1970.
-        warning_ms: how long before that it should have been renewed; 0 if nothing may need it.
+        subject: its name; for a revocation list, the name of its certificate authority.
+        file: the file that holds it.
+        expires_ms: the end of its validity, in Unix milliseconds.
+        warning_ms: how long before that it becomes a finding; 0 if nothing can need it.
         is_needed: whether the node's own certificate is known to depend on it.
     """
 
@@ -113,7 +111,7 @@ class FileProblem(msgspec.Struct, frozen=True):
 
     Attributes:
         kind: `data`, `options`, `tls`, `password` or `peer`.
-        text: what is wrong; it has no secret.
+        text: what is wrong, without any secret.
         peer: for the kind `peer`, the node with which a TLS handshake fails.
     """
 
@@ -123,17 +121,18 @@ class FileProblem(msgspec.Struct, frozen=True):
 
 
 class ArchiveStatus(msgspec.Struct, frozen=True):
-    """The archive, as a node with `--archive` saw it last.
+    """The archive, as this node saw it last.
 
     Attributes:
-        location: of this cluster's part.
-        restorable_index: the latest moment that can be restored from it; 0 if none is known.
-        lag_ms: it may lack the writes of this last time; 0 if it has all that the node has.
-        is_writer: whether this node writes it; else the node stands by.
+        location: this cluster's part of the archive.
+        restorable_index: the latest entry that can be restored; 0 if none is known.
+        lag_ms: the age of the oldest write that it may lack; 0 if it has all that the node has.
+        is_writer: true if this node writes it, false if the node stands by.
         trouble: why this node cannot read or write it; empty if it can.
         failed_work: what `trouble` is about: `log`, `snapshot` or `removal`.
-        lost_index: it has lost objects that it had at this index; 0 if not, or if acknowledged.
-        gaps: the first and the last index of each gap that was not acknowledged.
+        lost_index: the index that it had reached before it lost objects; 0 if it has lost none, or
+            the loss was acknowledged.
+        gaps: the first and last index of each gap that was not acknowledged.
     """
 
     location: str
@@ -147,16 +146,16 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
 
 
 class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The disk of a node's data directory.
+    """The disk of the node's data directory.
 
     Attributes:
-        free_bytes: None if that is not known.
-        log_wait_ms: how long the present write to the log has taken; 0 if there is none.
-        log_wait_bytes: of the entries in that write.
-        snapshot_wait_ms: how long the present step of work on a snapshot has taken.
+        free_bytes: its free space; None if that is not known.
+        log_wait_ms: how long the current write to the log has taken; 0 if there is none.
+        log_wait_bytes: the size of the entries in that write.
+        snapshot_wait_ms: how long the current step of a snapshot has taken.
         slow_writes: how many writes to the log were slow in the last minute.
-        slow_ms: how long they took together.
-        recent_writes: how many writes there were from the first of them on.
+        slow_ms: their total duration.
+        recent_writes: the number of writes since the first slow one.
     """
 
     free_bytes: int | None = None
@@ -169,17 +168,30 @@ class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClockStatus(msgspec.Struct, frozen=True):
-    """What the clock of a member shows, in milliseconds since 1970."""
+    """The wall clock of a member.
+
+    Attributes:
+        id: the member.
+        clock_ms: its last reading plus the time since, in Unix milliseconds.
+    """
 
     id: int
     clock_ms: int
 
 
 class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that is wrong, as a node reports it; see `node.findings.definition`.
+    """Something that is wrong. It carries its own texts, so that an earlier release can show it.
 
-    It is complete in itself, so that a command of this release can show a finding of a later one.
-    `age_ms` is how long it has lasted.
+    Attributes:
+        name: its name in the list of findings.
+        severity: `critical`, `warning` or `notice`.
+        subject: what distinguishes several cases on one node, such as a member or a file.
+        cause: what is wrong.
+        action: what to do.
+        age_ms: how long it has lasted.
+        prevents_serving: whether clients should use another node.
+        prevents_restart: whether the node might not come back if it were stopped.
+        prevents_failover: whether no other node should be stopped.
     """
 
     name: str
@@ -194,13 +206,13 @@ class FindingStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RefusalStatus(msgspec.Struct, frozen=True):
-    """A limit at which a node has refused commands lately.
+    """A limit at which the node has refused commands recently.
 
     Attributes:
-        limit: its name in `LIMITS`.
-        count: of the refusals since the last time without any that was as long as `RECENT_US`.
-        command: the name of the last one; empty if it is not known.
-        client: that has sent it; empty from an earlier release.
+        limit: its name, as in the metric `quorate_limit_refusals_total`.
+        count: the refusals since the last 10 minutes without any.
+        command: the last refused command; empty if it is not known.
+        client: the client that sent it.
     """
 
     limit: str
@@ -210,80 +222,81 @@ class RefusalStatus(msgspec.Struct, frozen=True):
 
 
 class NodeStatus(msgspec.Struct, frozen=True):
-    """The state of one node; `QUORATE.STATUS` answers it as JSON.
+    """The state of one node.
 
     Attributes:
         id: the node's number.
         role: `follower`, `pre-candidate`, `candidate` or `leader`.
         term: its current term.
-        leader: the id of the leader, as far as it knows.
-        commit_index: up to which index it knows the log to be committed.
-        last_applied: up to which index it has applied the log.
-        last_index: the last index of its log.
+        leader: the leader's number; None if it knows no leader.
+        commit_index: the last entry that it knows to be committed.
+        last_applied: the last entry that it has applied.
+        last_index: the last entry of its log.
         last_term: the term of that entry.
-        raft_state_bytes: term, vote and live log entries as its disk holds them, in bytes.
-        snapshot_index: up to which index its newest snapshot covers the log; 0 without one. Of a
-            lost one, how far that went.
-        snapshot_bytes: its size; 0 without one.
-        snapshot_age_ms: by how much cluster time has gone on since; None without one. It stands
-            still without a leader.
-        snapshot_is_lost: its snapshot cannot be read any more. It waits for one from the leader,
-            and neither serves nor stands for election before that.
-        snapshot_has_failed: there was no space for the last snapshot that it began to take, and
-            it will try again.
+        raft_state_bytes: the size of term, vote and live log entries on disk, which
+            `--max-raft-state` bounds.
+        snapshot_index: the last entry that its newest snapshot covers, even a lost one; 0 without
+            one.
+        snapshot_bytes: that snapshot's size; 0 without one.
+        snapshot_age_ms: that snapshot's age in cluster time; None without one.
+        snapshot_is_lost: whether that snapshot is unreadable. The node then votes, but neither
+            serves nor leads until the leader has sent one.
+        snapshot_has_failed: whether the last snapshot found no disk space. The node tries again.
         snapshot_taking: the snapshot that it is taking.
-        snapshot_receiving: the one that the leader is sending to it.
-        snapshot_restoring: the one that it is reading, after its start or after one was received.
-        snapshots_sending: those that it sends, as the leader, to followers that lag behind.
-        members: of the cluster, as it knows them; voters first.
-        configuration_index: the index of the entry that says so, or of the snapshot.
-        configuration_is_committed: whether it knows that to be committed.
+        snapshot_receiving: the snapshot that the leader is sending to it.
+        snapshot_restoring: the snapshot that it is loading.
+        snapshots_sending: the snapshots that it is sending to followers.
+        members: the cluster's members, voters first.
+        configuration_index: the index of the entry or snapshot that lists these members.
+        configuration_is_committed: whether it knows that entry to be committed.
         is_transferring: whether it is handing its leadership over.
-        order_stamp: see `node.cluster.orders`; empty unless it leads, and from an earlier release.
+        order_stamp: the `STAMP` that makes a change of members expire; empty unless it leads.
         links: its connections to the other members.
         client_address: where clients reach it.
         peer_address: where other nodes reach it.
-        cluster_id: the cluster that it belongs to.
-        data_id: of its data directory.
-        pid: its process; 0 in a simulation.
+        cluster_id: the id of its cluster.
+        data_id: the id of its data directory.
+        pid: its process id; 0 in a simulation.
         connections: how many clients are connected.
-        version: of Quorate.
-        client_sockets: where it listens for clients, `HOST:PORT` without names; empty if an
-            earlier release has answered.
+        version: its release of Quorate.
+        client_sockets: where it listens for clients, as numeric `HOST:PORT`.
         peer_sockets: where it listens for other nodes.
-        election_timeout_ms: its `--election-timeout-ms`; 0 if an earlier release has answered.
-        level: of the cluster, as far as it has applied the log.
-        latest_level: the latest one that it offers; a draft only with `--preview-level`, or if it
-            is in force.
-        build: whether its core is `compiled` or `interpreted`.
+        election_timeout_ms: its `--election-timeout-ms`; 0 from an earlier release.
+        level: the cluster's feature level, as far as the node has applied the log.
+        latest_level: the latest feature level that it offers. It offers a draft only with
+            `--preview-level`, or if the draft is in force.
+        build: `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
-        certificates: its own first; none without TLS.
-        file_problems: what its next start or its next connection would meet.
-        archive: None without `--archive`.
-        former_archive: without `--archive`, where its data was archived before, if anywhere.
-        refusals: the limits at which it has refused commands lately.
-        refused_connections: how many it has refused lately at its limit.
-        disk: of its data directory.
-        resident_bytes: the memory that its process has; 0 if that is not known.
+        certificates: the certificates in use, its own first; empty without TLS.
+        file_problems: what would fail at its next start or connection.
+        archive: the state of its archive; None without `--archive`.
+        former_archive: without `--archive`, where its data was archived before; otherwise empty.
+        refusals: the limits at which it has refused commands recently.
+        refused_connections: how many connections it has refused recently at `--max-connections`.
+        disk: the state of its disk.
+        resident_bytes: the memory of its process; 0 if unknown.
         has_listen_options: whether it was given `--listen-peer` or `--listen-client`.
-        is_moving_large_message: whether parts of one have just moved to or from another node.
-        durable_index: up to which index its disk holds the log; None from an earlier release.
-        draft_level: the level that it knows only as a draft; 0 if there is none.
+        is_moving_large_message: whether parts of a large entry or a snapshot have just moved to or
+            from another node.
+        durable_index: the last entry that is synced to its disk; None from an earlier release.
+        draft_level: the feature level that it knows only as a draft; 0 if there is none.
         draft: the number of that draft.
-        memory_bytes: what its process may use; 0 if that is not known.
+        memory_bytes: the memory that its process may use; 0 if unknown.
         data_bytes: the computed memory of its data.
-        max_memory: the cluster's limit on that; 0 for none.
+        max_memory: the cluster's `maxmemory`; 0 for no limit.
         is_replaying: whether it has yet to apply entries that its log had at its start.
-        clock_ms: what its machine's clock shows, in milliseconds since 1970; 0 if unknown.
-        obstacle: why it sends its clients to other nodes; empty if it does not.
-        comparison: of its replica with the others; None from an earlier release.
-        quarantine: why it does not serve its data until it is healed; None if it may.
-        cluster_identity: tells two clusters with one id apart (`codec.origin`). Empty while its log
-            is, and in a cluster of an earlier release before level 7.
+        clock_ms: its machine's clock, in Unix milliseconds; 0 if unknown.
+        obstacle: why it sends its clients to other nodes: `quarantined`, `removed`, or
+            `unconfirmed` if reads through it time out. Otherwise empty.
+        comparison: the comparison of its replica with the others; None from an earlier release.
+        quarantine: why it serves no data until it is healed; None if it is not quarantined.
+        cluster_identity: a random value that distinguishes two clusters with one id. Empty while
+            the log is empty, and in a cluster that has no identity yet.
         predecessors: the clusters that this one was restored or recovered from, newest first.
-        abstains: whether it has no data, and no vote either (`node.cluster.founding`).
-        date_ms: the cluster's date, by which keys expire; None if it is not known, and at level 1.
-        clocks: of the members, counted on from their last readings.
+        abstains: whether it has no data and may not vote yet.
+        date_ms: the cluster's Unix time, by which keys expire. None unless a leader has reported it
+            within 10 s, and in a cluster without expiry.
+        clocks: the members' clocks that it has read since its own clock last jumped.
         findings: what is wrong; None from an earlier release.
     """
 

@@ -1,7 +1,6 @@
 """`QUORATE.METRICS` tells what has happened at a node."""
 
 import re
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -12,9 +11,7 @@ from tests.node.cluster import SECOND, Cluster, encode
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.exposition import family_lines
 from quorate.node.monitoring.histogram import BOUNDS_US, Histogram
-from quorate.node.monitoring.metrics import METRICS
 
-PAGE = Path(__file__).parents[3] / "docs/operate/monitoring.md"
 DURATION = "quorate_command_duration_seconds"
 
 
@@ -50,12 +47,6 @@ def test_histogram_counts_like_its_twin(durations):
     expected = [(bound, 2 * sum(each <= bound for each in durations)) for bound in BOUNDS_US]
     assert histogram.cumulative() == expected
     assert (histogram.count, histogram.sum_us) == (2 * len(durations), 2 * sum(durations))
-
-
-def test_the_manual_has_each_metric():
-    rows = [f"| `{each.signature}` | {each.kind} | {each.meaning} |" for each in METRICS]
-    pattern = r"^\| `(?:quorate|process)_.*$"
-    assert re.findall(pattern, PAGE.read_text(), re.MULTILINE) == rows
 
 
 @needs_promtool

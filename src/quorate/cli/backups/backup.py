@@ -63,7 +63,7 @@ def backup(
     began. The cluster goes on serving. If FILE is a folder, the backup gets a name of its own in
     it. `quorate restore` makes a new cluster from a backup.
 
-    To be able to restore any moment, archive continuously with `quorate serve --archive`.
+    To restore any point in time, archive continuously with `quorate serve --archive`.
     """
     with interrupted_by_signals():
         saved = download_backup(servers, access, file, timeout_s=timeout, may_replace=force)

@@ -37,7 +37,7 @@ from quorate.storage.identity import FILE_NAME
     "--at",
     "moment",
     type=PointInTimeType(),
-    help="The moment of an archive or a data directory: a time such as '2026-12-25 14:03:07' "
+    help="The point in time of an archive or a data directory, such as '2026-12-25 14:03:07' "
     "(local) or 2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
 )
 @click.option("--data-dir", type=Directory(), required=True, help="An empty or new directory.")
@@ -66,7 +66,7 @@ def restore(
 
     BACKUP is a file of `quorate backup`; ARCHIVE is the folder or the s3:// address of `quorate
     serve --archive`; DATA_DIR is that of a stopped node. The command writes the data directory of
-    the new cluster's first node, with the keys, scripts and users of that moment, and without
+    the new cluster's first node, with the keys, scripts and users of that time, and without
     sessions. Other nodes then join it. Neither the source nor the old cluster is changed.
     """
     client_address, peer_address = read_new_cluster(cluster_id, client, peer)

@@ -34,14 +34,14 @@ from quorate.runtime.clock import wall_clock_ms
 @click.option(
     "--since",
     type=PointInTimeType(),
-    help="Of an archive, read only what this moment and later ones need; written as for "
+    help="Of an archive, read only what this point in time and later ones need; as for "
     "`quorate restore --at`.",
 )
 @click.option(
     "--at",
     "moment",
     type=PointInTimeType(),
-    help="Read only what this one moment needs; written as for `quorate restore`.",
+    help="Read only what this point in time needs; as for `quorate restore --at`.",
 )
 @timeout_option
 def verify(

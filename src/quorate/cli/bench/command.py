@@ -37,7 +37,8 @@ _OF_DISK = {"disk", "seconds", "as_json"}
     "--pipeline",
     type=WholeNumber(1, 1024),
     metavar="N",
-    help="Commands that a connection sends before it waits for their replies.",
+    help="Commands that a connection sends before it waits for their replies; 1 by default, and "
+    "at most 64 MiB of values in all.",
 )
 @click.option(
     "--rate",
@@ -57,9 +58,9 @@ _OF_DISK = {"disk", "seconds", "as_json"}
     "--keys",
     type=WholeNumber(1, 100_000_000),
     metavar="N",
-    help=f"How many keys to use; by default {DEFAULT_KEYS:,}, or fewer if values are large.",
+    help=f"How many keys to use; by default {DEFAULT_KEYS:,}, or as many as fit in 16 MiB.",
 )
-@click.option("--allow-large", is_flag=True, help="Allow keys that take much memory on each node.")
+@click.option("--allow-large", is_flag=True, help="Allow keys that take over 256 MiB on a node.")
 @click.option("--spread", is_flag=True, help="Connect to all of --servers, not only the leader.")
 @click.option(
     "--timeout",

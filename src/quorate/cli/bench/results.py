@@ -39,7 +39,7 @@ class Tally:
 
 
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
-    """One load; `docs/operate/deploy/sizing.md` describes the fields."""
+    """One load; docs/reference/cli.md describes the fields."""
 
     load: Shape
     servers: list[str]
@@ -54,7 +54,7 @@ class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterReport(msgspec.Struct, kw_only=True):
-    """A whole run, as `--json` prints it; `docs/operate/deploy/sizing.md` describes the fields."""
+    """A whole run, as `--json` prints it; docs/reference/cli.md describes the fields."""
 
     key_prefix: str
     keys: int

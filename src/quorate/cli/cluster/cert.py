@@ -49,7 +49,8 @@ def _in_folder(work: Callable[..., None]) -> _Command:
         default="tls",
         show_default=True,
         envvar="QUORATE_TLS_DIR",
-        help="The folder of the authority and its certificates.",
+        help="The folder of the certificate authority. Its subfolder `issued` has a copy of each "
+        "certificate, which `quorate cert revoke` needs.",
     )
     @functools.wraps(work)
     def command(**arguments: object) -> None:
@@ -133,8 +134,9 @@ def cluster(
 ) -> None:
     """Makes all that a secure cluster needs.
 
-    That is an authority, a certificate for each node and for a client, and a password for the
-    administrator. An authority, keys and a password that the folder has are kept.
+    That is a certificate authority, a certificate for each node and for a client, and the file
+    admin-password. An existing authority, keys and password are kept. Only their owner can read
+    the keys and the password. The command prints what to copy and run on each machine.
     """
     parsed = parse_members(members)
     check_new_cluster(cluster_id, parsed)
@@ -177,7 +179,11 @@ def _print_steps(
 @_days_option(AUTHORITY_DAYS)
 @_in_folder
 def authority(*, tls_dir: Path, days: int) -> None:
-    """Makes an authority, which signs the other certificates."""
+    """Makes a certificate authority, which signs the other certificates.
+
+    All nodes and clients need ca.crt, and none of them needs ca.key. Neither file is ever
+    overwritten.
+    """
     made = Authority.create(tls_dir, days=days)
     click.echo(f"made {made.ca} for all nodes and clients; keep {tls_dir / 'ca.key'} secret")
 
@@ -216,7 +222,7 @@ def client(*, tls_dir: Path, name: str, days: int) -> None:
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder
 def renew(*, tls_dir: Path, names: tuple[str, ...], days: int) -> None:
-    """Renews certificates, such as node-1; by default all.
+    """Renews certificates, such as node-1; by default all but the authority's.
 
     The keys stay the same, so only the certificates have to be copied.
     """

@@ -44,7 +44,8 @@ def snapshot(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     """Has each given node take a snapshot, one after the other.
 
     The command returns when the snapshots are on disk. Nodes also take snapshots by themselves,
-    whenever their logs have grown large enough.
+    whenever their logs have grown large enough. Ask for one to make the next start quick, or after
+    freeing a full disk. If a node fails, the others still take theirs, and the exit status is 1.
     """
     check_one_cluster(servers, access)
     asyncio.run(_take_snapshots(servers, access, timeout))

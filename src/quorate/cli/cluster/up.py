@@ -50,8 +50,9 @@ _RELEASE_TIMEOUT_S = 3.0
     "--base-port",
     type=WholeNumber(1, 65_535 - PEER_PORT_DISTANCE - _MAX_NODES),
     help="The client port of node 1; the next nodes use the next ports. Each node's port for other "
-    f"nodes is {PEER_PORT_DISTANCE} higher, and that of its page {HTTP_PORT_DISTANCE} if it is "
-    f"free.  [default: {DEFAULT_BASE_PORT}]",
+    f"nodes is {PEER_PORT_DISTANCE} higher, and that of its web console {HTTP_PORT_DISTANCE}; "
+    f"if that one is taken or above 32767, a free one is chosen."
+    f"  [default: {DEFAULT_BASE_PORT}]",
 )
 @click.option(
     "--nodes",
@@ -92,8 +93,13 @@ def up(
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
 
-    A node that dies is reported, but not restarted. To start the same cluster again, run this
-    command with the same --dir.
+    A node that dies is reported, but not restarted. To start the same cluster again, with the
+    members that it has by then, run this command with the same --dir. If this process is killed,
+    its nodes stop too.
+
+    The directory has cluster.json with the cluster's id and first addresses, and node-N/data and
+    node-N/log for each node. For a node whose data is gone, the command prints how to let it
+    rejoin. The nodes get no QUORATE_ variables except QUORATE_COMPILE.
     """
     write_output_in_background()
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]

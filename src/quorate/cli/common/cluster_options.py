@@ -43,8 +43,11 @@ _OPTIONS: dict[str, dict[str, Any]] = {
         "help": "Client addresses of the cluster's nodes, separated by commas.",
     },
     "tls": {"is_flag": True, "help": "Use TLS. The next four options and rediss:// imply it."},
-    "tls_dir": {"type": Directory(), "help": "A folder with files from `quorate cert`."},
-    "ca": {"type": _FILE, "help": "The authorities to trust; by default those of the system."},
+    "tls_dir": {
+        "type": Directory(),
+        "help": "A folder with ca.crt; client.crt, client.key and ca.crl are used if present.",
+    },
+    "ca": {"type": _FILE, "help": "The trusted certificate authorities; by default the system's."},
     "cert": {"type": _FILE, "help": "This client's certificate, if the nodes ask for one."},
     "key": {"type": _FILE, "help": "The private key of --cert."},
     "user": {"metavar": "NAME", "help": "The user to log in as; by default `default`."},

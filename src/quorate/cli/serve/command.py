@@ -131,7 +131,7 @@ class _ServeCommand(click.Command):
     envvar=["QUORATE_MEMBERS", "QUORATE_MEMBER"],
     help="A member of the cluster: its number, its address for other nodes and its address for "
     "clients. Repeat it for each member, this node included, or give all members separated by "
-    "spaces.",
+    "spaces. The list counts only for the first start; later, --client and --peer are enough.",
 )
 @click.option(
     "--initialize",
@@ -162,31 +162,32 @@ class _ServeCommand(click.Command):
     metavar="DIRECTORY",
     envvar="QUORATE_TLS_DIR",
     help="Use TLS with the files that `quorate cert` has made: ca.crt, node-ID.crt, node-ID.key, "
-    "and ca.crl if it exists. All files for TLS are read anew when they change.",
+    "and ca.crl if it exists. All files for TLS are read again when they change.",
 )
 @click.option(
     "--tls-ca",
     metavar="FILE",
     envvar="QUORATE_TLS_CA",
-    help="The certificates of the authorities that this node trusts.",
+    help="The certificate authorities that this node trusts; those of the system do not count. "
+    "This and the next three options override the files of --tls-dir.",
 )
 @click.option(
     "--tls-cert",
     metavar="FILE",
     envvar="QUORATE_TLS_CERT",
-    help="This node's certificate, for clients and for other nodes.",
+    help="This node's certificate, followed by those of intermediate authorities.",
 )
 @click.option(
     "--tls-key",
     metavar="FILE",
     envvar="QUORATE_TLS_KEY",
-    help="The private key of that certificate.",
+    help="The private key of that certificate, without a pass phrase.",
 )
 @click.option(
     "--tls-crl",
     metavar="FILE",
     envvar="QUORATE_TLS_CRL",
-    help="A list of revoked certificates from each authority.",
+    help="A list of revoked certificates from each certificate authority.",
 )
 @click.option(
     "--tls-mode",
@@ -304,14 +305,15 @@ class _ServeCommand(click.Command):
     default=f"{_SNAPSHOTS.max_raft_state // 2**20}MiB",
     envvar="QUORATE_MAX_RAFT_STATE",
     help="The size of the log at which a snapshot replaces it: a number of bytes, or a number with "
-    "KiB, MiB or GiB. With `never`, the node takes snapshots only on request.",
+    "KiB, MiB or GiB. With `never`, the node takes snapshots only on request. From 4MiB up, the "
+    "log's files take less than twice this size, plus what an archive lacks.",
 )
 @click.option(
     "--archive",
     metavar="FOLDER|s3://BUCKET/PREFIX",
     envvar="QUORATE_ARCHIVE",
     help="Copy the log and snapshots there all the time, so that `quorate restore` can bring back "
-    "any moment. Give it on every node; the nodes may share one location.",
+    "any point in time. Give it on every node; the nodes may share one location.",
 )
 @click.option(
     "--archive-hold",
@@ -326,7 +328,8 @@ class _ServeCommand(click.Command):
     "--archive-keep-days",
     type=WholeNumber(1, 36_500),
     envvar="QUORATE_ARCHIVE_KEEP_DAYS",
-    help="Remove from the archive what only older moments need. By default nothing is removed.",
+    help="Remove from the archive what only older points in time need. By default "
+    "nothing is removed.",
 )
 @click.option(
     "--log-format",

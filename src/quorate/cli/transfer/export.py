@@ -46,8 +46,7 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
     "--at",
     "moment",
     type=PointInTimeType(),
-    help="The moment of an archive or a data directory, as for `quorate restore`. By default the "
-    "latest one.",
+    help="The point in time to export, as for `quorate restore`. By default the latest one.",
 )
 @click.option(
     "--db",

@@ -64,8 +64,10 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     type=_FILE,
     help=f"A file with the password of the source. Or set {SOURCE_PASSWORD_VARIABLE}.",
 )
-@click.option("--source-ca", type=_FILE, help="The authorities to trust for the source.")
-@click.option("--source-cert", type=_FILE, help="A certificate, if the source asks for one.")
+@click.option("--source-ca", type=_FILE, help="The source's certificate authority; implies TLS.")
+@click.option(
+    "--source-cert", type=_FILE, help="A certificate, if the source needs one; implies TLS."
+)
 @click.option("--source-key", type=_FILE, help="The private key of --source-cert.")
 @click.option(
     "--switch", is_flag=True, help="Switch when caught up, without waiting for Enter or SIGUSR1."
@@ -75,7 +77,12 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
     type=Seconds(1, 86_400),
     help="At the switch, pause the writes of the source for this long (CLIENT PAUSE).",
 )
-@click.option("--compare", is_flag=True, help="At the switch, compare all keys of both sides.")
+@click.option(
+    "--compare",
+    is_flag=True,
+    help="At the switch, compare all keys of both sides while the writers wait. Up to 100 "
+    "differences are named, and make the exit status 1.",
+)
 @click.option(
     "--spool-dir",
     type=Directory(),
@@ -98,7 +105,7 @@ def import_(
     single_file: bool,
     **of_server: Any,  # noqa: ANN401 - the options for a running source
 ) -> None:
-    """Move the data of a Redis, a Valkey or a file into a cluster.
+    """Copies the data of a Redis, a Valkey or a file into a cluster.
 
     SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
     files, an .rdb file, a file of `quorate export`, or - for standard input. A running source goes

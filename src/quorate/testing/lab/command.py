@@ -39,13 +39,19 @@ UNFINISHED = Path("quorate-lab.jsonl")
     default="2018",
     help="Edition of the course: decides titles, columns and sizes of clusters.",
 )
-@click.option("--variant", type=click.Choice(list(VARIANTS)), help="Run only this variant.")
+@click.option(
+    "--variant",
+    type=click.Choice(list(VARIANTS)),
+    help="Run only this variant: the first three are for lab 2, the others for lab 3. By default "
+    "all but `snapshots` run.",
+)
 @click.option(
     "--record",
     "record_path",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Save all outcomes in FILE; tests whose outcome it has already are not run again.",
+    help="Save all outcomes in FILE; tests whose outcome it has already are not run again, unless "
+    "the code has changed.",
 )
 @click.pass_context
 def lab(
@@ -64,7 +70,7 @@ def lab(
     them all tests run.
 
     With --count each test runs with that many seeds. If that is interrupted, the same command
-    continues it.
+    continues it from quorate-lab.jsonl.
     """
     begun = time.monotonic()
     jobs = [

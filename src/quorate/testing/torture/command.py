@@ -50,7 +50,9 @@ def torture(
 
     Servers are killed, paused, restarted, and lose their data. Disks are slow, fail and fill up.
     The network is cut, slow and unreliable. Meanwhile, clients write and read through Clerks and
-    redis-py. The exit status is 0 if all answers were right and all servers recovered.
+    redis-py. The exit status is 0 if all answers were right and all servers recovered. If a key's
+    history is wrong, history.html in the directory shows where. Which node a fault hits depends on
+    timing as well as the seed.
     """
     write_output_in_background(exit_flush_s=None)
     if importlib.util.find_spec("redis") is None:

@@ -1,4 +1,4 @@
-"""Records as JSON Lines, a format that later releases read too (docs/operate/export.md)."""
+"""Records as JSON Lines, a format that later releases read (docs/reference/export-formats.md)."""
 
 from quorate.transfer.json_lines.reader import read_records
 from quorate.transfer.json_lines.writer import lines_of

@@ -1,0 +1,20 @@
+"""The reference of the metrics."""
+
+from pathlib import Path
+
+from scripts.reference import REFERENCE, after_written_part
+
+from quorate.node.monitoring.metrics import METRICS
+from quorate.node.refusals import LIMITS
+
+
+def pages() -> dict[Path, str]:
+    limits = "".join(f"| `{name}` | {limit.advice} |\n" for name, limit in LIMITS.items())
+    metrics = "".join(
+        f"| `{each.signature}` | {each.kind} | {each.meaning} |\n" for each in METRICS
+    )
+    text = (
+        f"\n| `limit` | what to do |\n|---|---|\n{limits}"
+        f"\n## All metrics\n\n| name and labels | type | meaning |\n|---|---|---|\n{metrics}"
+    )
+    return after_written_part(REFERENCE / "metrics.md", "`METRICS` and `LIMITS`", text)
