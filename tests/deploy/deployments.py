@@ -119,7 +119,7 @@ def image_command(arguments=None):
 def systemd(hosts):
     unit = (DEPLOY / "systemd/quorate@.service").read_text().replace("\\\n", "")
     settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
-    made = make_certificates(hosts[0], "systemd", "service.md")
+    made = make_certificates(hosts[0], "systemd", "operate/deploy/systemd.md")
     machines = []
     for host in hosts:
         host.configure(f"ip address add 10.0.0.{host.number}/24 dev eth0")
@@ -173,7 +173,7 @@ def kubernetes(hosts):
     kustomization, spec = manifest("kustomization.yaml"), manifest("statefulset.yaml")["spec"]
     pod = spec["template"]["spec"]
     (container,) = pod["containers"]
-    made = make_certificates(hosts[0], "kubernetes", "containers.md")
+    made = make_certificates(hosts[0], "kubernetes", "operate/deploy/containers.md")
     generated = {
         each["name"]: [made / file for file in each["files"]]
         for each in (*kustomization["configMapGenerator"], *kustomization["secretGenerator"])

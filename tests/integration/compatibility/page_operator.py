@@ -18,7 +18,9 @@ _SERVERS = "10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001"
 
 def printed_blocks(heading):
     """Returns the blocks of commands in a section of the page, each as a list of lines."""
-    section = (DOCS / "upgrade.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = (
+        (DOCS / "operate/upgrade.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    )
     blocks = re.findall(r"```sh\n(.*?)\n *```", section, re.DOTALL)
     return [[line.strip() for line in block.splitlines()] for block in blocks]
 

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 def printed_steps():
     """Returns the commands of each block in the page's steps."""
-    section = (DOCS / "failing-command.md").read_text().split("\n## The steps\n")[1]
+    section = (DOCS / "operate/failing-command.md").read_text().split("\n## The steps\n")[1]
     blocks = re.findall(r"```sh\n(.*?)\n *```", section.split("\n## ")[0], re.DOTALL)
     return [block.replace("\\\n", "").splitlines() for block in blocks]
 
