@@ -278,7 +278,7 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
         return Survey([server.node.status() for server in nodes.up], {})
 
     write_and_survey()
-    leader.disk.is_stalled = True
+    leader.writes_are_stalled = True
     surveys = [write_and_survey() for _ in range(7)]
     assert client.take_replies() == [b"OK"] * 8
     verdict = judge(*surveys[:2], Release("1.2.3", LEVELS), follower.me)

@@ -142,7 +142,7 @@ def forwarded(data: bytes) -> None:
     restored = ReplicatedState(
         KeyValueMachine(), SessionTable(SessionLimits()), latest_level=LEVELS.highest
     )
-    for section in leader.disk.snapshots.sections():
+    for section in leader.store.snapshots.sections():
         restored.restore(section)
     assert restored.digest() == state.digest()
     # The batches may have ended the node's own session, so that writes are refused or have an
@@ -277,7 +277,7 @@ def peer(data: bytes) -> None:
         raise
     if not hostile.may_lie:
         for server in hostile.others:
-            server.disk.is_stalled = False
+            server.writes_are_stalled = False
         cluster.isolate(hostile.me)
         cluster.run(10 * SECOND)
         for server in hostile.others:
@@ -297,8 +297,8 @@ def take_step(
         case 2:
             cluster.run(choices.pick((1, 10, 100, 300, 600, 2000)) * 1000)
         case 3:
-            disk = choices.pick(hostile.others).disk
-            disk.is_stalled = not disk.is_stalled
+            server = choices.pick(hostile.others)
+            server.writes_are_stalled = not server.writes_are_stalled
         case _:
             hostile.act()
             if choices.below(2):

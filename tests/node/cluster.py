@@ -1,9 +1,9 @@
-"""A small cluster for the tests of whole nodes: real nodes, with disks and a network in memory.
+"""The simulator's cluster without delay or faults, steered step by step, for the tests of nodes.
 
-Nothing happens by itself. Tests set the time. `settle` delivers messages, unless the test cuts
-their link, loses them or holds them back. Writes and snapshot work complete at once, unless the
-disk is stalled. Clients are raw connections: bytes in, bytes out. As with a real driver, a client's
-bytes stay unread while the node is congested. Only the public interface of the node is used.
+Nothing happens by itself. Tests set the time. `settle` runs the steps of each driver and delivers
+messages, unless the test cuts their link, loses them or holds them back. Writes and snapshot work
+complete at once, unless the disk is stalled. Clients are raw connections: bytes in, bytes out. As
+with the real driver, a client's bytes stay unread while the node is congested.
 """
 
 from __future__ import annotations
@@ -11,13 +11,11 @@ from __future__ import annotations
 import random
 import re
 from collections import Counter, deque
-from functools import partial
 
 import hiredis
 import msgspec
 
 from quorate.codec.peer import decode_message, encode_message
-from quorate.node.backup_jobs import BackupFailed, BackupJobs
 from quorate.node.limits import NodeLimits
 from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
@@ -26,15 +24,18 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
-from quorate.storage.errors import CorruptionError, DiskFullError
-from quorate.storage.snapshots import read_chunk, write_chunk
-from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.clock import FIRST_UNIX_MS
+from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
+from quorate.testing.simulator.machines.server_disk import CLUSTER_ID
+from quorate.testing.simulator.settings import HEALTHY
 from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.peer_hello import Hello
 
 SECOND = 1_000_000
-START_MS = 1_700_000_000_000
+START_MS = FIRST_UNIX_MS
 """The date when a cluster begins."""
 SEGMENT_SIZE = 32 * 1024
 """Of the log on the disk."""
@@ -59,69 +60,30 @@ class Packet(msgspec.Struct, frozen=True):
     message: PeerMessage
 
 
-class Disk:
-    """A real store on a disk in memory, the one write that is not yet durable, and snapshot work.
+class HeldNetwork(Network):
+    """Has no latency, and keeps each message in `packets` until the cluster hands it over."""
 
-    A write is durable as a whole or not at all. A crash loses a write under way.
-    """
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.packets = []
 
-    def __init__(self, me, members):
-        self.files = MemoryDisk()
-        self.pending = None
-        self.is_stalled = False
-        self.snapshot_work = deque()
-        """Snapshot work to do, in order. Each item returns messages to send."""
-        self.snapshots_are_stalled = False
-        self.store: Store
-        Store.initialize(
-            self.files,
-            cluster_id="cluster",
-            node=me,
-            data_id=f"data-{me}",
-            members=members,
-            segment_size=SEGMENT_SIZE,
-        )
+    def send(self, sender, to, message, _deliver):
+        self.packets.append(Packet(sender, to, message))
 
-    def open(self):
-        """Returns the durable state, from which a server starts."""
-        self.pending = None
-        self.snapshot_work.clear()
-        self.store = Store.open(self.files, segment_size=SEGMENT_SIZE)
-        return self.store.take_durable_state()
+    def latency(self):
+        return 0
 
-    def complete(self):
-        """Makes the write durable; returns its number."""
-        assert self.pending is not None
-        write, self.pending = self.pending, None
-        if self.store.needs_next_segment:
-            self.store.prepare_next_segment()
-        self.store.append(write)
-        self.store.sync()
-        if self.store.has_dead_segments:
-            self.store.remove_dead_segments()
-        return write.number
-
-    @property
-    def snapshots(self):
-        """The snapshots that it holds."""
-        return self.store.snapshots
-
-    @property
-    def size(self):
-        """How much Raft state it holds, in bytes."""
-        return self.store.raft_state_bytes
-
-    @property
-    def used(self):
-        """How many bytes all of its files have."""
-        return sum(self.files.open(name).size for name in self.files.names())
+    def take(self):
+        """Removes and returns the packets that are under way."""
+        packets, self.packets = self.packets, []
+        return packets
 
 
 class Client:
     """One connection, as the bytes at its far end."""
 
     def __init__(self, server, address=""):
-        self.id = server.node.gateway.open_connection((address, ""), server.now)
+        self.id = server.driver.open_connection(self, address)
         self.server = server
         self.is_closed = False
         self.unread = deque()
@@ -150,8 +112,10 @@ class Client:
         """Closes the connection."""
         self.is_closed = True
         self.unread.clear()
-        self.server.clients.pop(self.id, None)
-        self.server.node.gateway.close_connection(self.id, self.server.now)
+        if self.id in self.server.clients:
+            self.server.driver.close_connection(self.id)
+
+    close_when_sent = close
 
     def stop_reading(self):
         """Stops reading, with one byte of earlier replies still unread."""
@@ -189,238 +153,179 @@ class Client:
         assert not reader.has_data(), "replies are whole"
         return replies
 
-    def deliver(self, data):
-        """Takes in what the server has sent."""
+    def send_to_client(self, data):
+        """Receives what the server has sent."""
         assert not self.is_closed, "nothing comes after the end"
         self._received += data
         if self._piles_up:
             self._leave_unsent(self.unsent + len(data))
 
 
-class Server:
-    """One node with its disk and its clients. It runs a turn only when a test calls for one."""
+class Server(SimulatedServer):
+    """A server that is its own `Timing`: each step of its driver runs when a test calls for it."""
 
-    def __init__(self, cluster, me, disk):
-        self.me = me
-        self.disk = disk
-        self.clients = {}
+    def __init__(self, cluster, member, founders):
+        super().__init__(
+            member,
+            founders,
+            Hardware(clock_start_us=cluster.now, rng=cluster.rng),
+            scheduler=cluster.scheduler,
+            network=cluster.network,
+            settings=cluster.settings,
+            peer=cluster.__getitem__,
+        )
+        self.me = self.id
         self.has_input = True
         """Whether anything has arrived since its last turn."""
+        self.writes_are_stalled = False
+        self.snapshots_are_stalled = False
         self.largest_output = 0
         """The most bytes of replies to one client in one turn so far."""
         self.largest_turn = 0
         """The most bytes of replies to all clients in one turn so far."""
-        self._cluster = cluster
         self.audit = []
         """The lines of its log about changes."""
-        self._restorations = 0
-        self.node: Node
-        self.start()
+        self._cluster = cluster
+
+    def _new_driver(self, store):
+        """Returns a driver without checks of the disk, because tests change its files."""
+        cluster = self._cluster
+        node = Node(
+            store.identity,
+            durable=store.take_durable_state(),
+            rng=cluster.rng,
+            now=self.now,
+            settings=cluster.node_settings,
+            info=NodeInfo(
+                client_address=f"client:{self.me}",
+                peer_address=f"peer:{self.me}",
+                cluster_id=CLUSTER_ID,
+                pid=self.me + 4000,
+                read_monotonic_us=lambda: cluster.now,
+                version="1.2.3",
+                started_ms=self.clock.unix_ms,
+                memory_bytes=cluster.memories.get(self.me, 0),
+            ),
+            raft_state_bytes=store.raft_state_bytes,
+            users=store.users,
+            quarantine=store.quarantine,
+            timer=cluster.timer,
+        )
+        return MemoryDriver(node, store, self.clock, self._transmit)
+
+    def _new_timing(self, _driver):
+        return self
+
+    def schedule_turn(self):
+        self.has_input = True
+
+    def schedule_alarm(self):
+        """Does nothing: the cluster asks each node for its deadline."""
 
     @property
     def now(self):
         """Its clock, in microseconds."""
-        return self._cluster.now
-
-    def start(self):
-        """Starts the node from its disk."""
-        self.has_input = True
-        durable = self.disk.open()
-        self._backup_jobs = BackupJobs(self.disk.store)
-        self.node = Node(
-            self.disk.store.identity,
-            durable=durable,
-            rng=self._cluster.rng,
-            now=self._cluster.now,
-            settings=self._cluster.node_settings,
-            info=NodeInfo(
-                client_address=f"client:{self.me}",
-                peer_address=f"peer:{self.me}",
-                cluster_id="cluster",
-                pid=self.me + 4000,
-                read_monotonic_us=lambda: self._cluster.now,
-                version="1.2.3",
-                started_ms=self.date_ms,
-                memory_bytes=self._cluster.memories.get(self.me, 0),
-            ),
-            raft_state_bytes=self.disk.size,
-            users=self.disk.store.users,
-            quarantine=self.disk.store.quarantine,
-            timer=self._cluster.timer,
-        )
-        for other in self._cluster.up:
-            if other is not self and (self.me, other.me) not in self._cluster.cut:
-                self.greet(other)
-                other.greet(self)
+        return self._scheduler.now
 
     @property
-    def date_ms(self):
-        """What its wall clock shows."""
-        return START_MS + self._cluster.now // 1000 + self._cluster.clock_errors_ms[self.me]
+    def store(self):
+        return self.driver.store
+
+    @property
+    def clients(self):
+        """By the id of their connection."""
+        return self.driver.sockets if self.is_up else {}
 
     def greet(self, other):
         """Connects to another server, and tells it about this one."""
         hello = Hello(
-            cluster_id="cluster",
+            cluster_id=CLUSTER_ID,
             sender=self.me,
             to=other.me,
-            data_id=f"data-{self.me}",
+            data_id=self.disk.data_id,
             boot=1,
             client_address="",
             levels=self.node.level.levels,
             features=self._cluster.features,
-            date_ms=self.date_ms,
+            date_ms=self.clock.unix_ms,
             memory_bytes=self.node.overview.info.memory_bytes,
         )
-        other.node.peer_announced(hello, other.date_ms, other.now)
+        other.peer_announced(hello)
 
     def connect(self, address=""):
         """Connects a new client."""
-        client = Client(self, address)
-        self.clients[client.id] = client
         self.has_input = True
-        return client
+        return Client(self, address)
 
     def read_clients(self):
         """Reads what clients have sent, from each until it is congested."""
         for client in list(self.clients.values()):
             while client.unread and not self.node.gateway.is_congested(client.id):
-                self.node.gateway.client_data(client.id, client.unread.popleft(), self._cluster.now)
+                self.node.gateway.client_data(client.id, client.unread.popleft(), self.now)
 
     def wake(self):
         """Handles a timer that is due."""
-        self.node.replica.wake(self._cluster.now)
+        self.node.replica.wake(self.now)
         self.has_input = True
 
     def receive(self, packet):
-        """Takes in a message."""
-        message = decode_message(encode_message(packet.message))
-        self.has_input |= self.node.replica.receive(packet.sender, message, self._cluster.now)
-
-    def link_changed(self, peer, *, up):
-        """Reports that the link to another server was made or lost."""
-        self.node.replica.link_changed(peer, up=up, now=self._cluster.now)
-        self.has_input = True
+        """Handles a message."""
+        self.received(packet.sender, decode_message(encode_message(packet.message)))
 
     def turn(self):
-        """Runs one turn of the driver if there is a reason; returns the messages to send."""
+        """Runs one turn of the driver if there is a reason."""
         if not self.has_input:
-            return []
-        self.has_input = False
+            return
         self.read_clients()
-        if (urgent := self.node.replica.take_urgent(self.now)) is not None:
-            self.has_input = True
-            return self._carry_out(urgent)
-        ready = self.node.take_ready(self.now)
-        packets = self._carry_out(ready.replica)
-        if ready.quarantine is not None:
-            self.disk.store.mark_quarantined(ready.quarantine)
-        if ready.clients.users is not None:
-            self.disk.store.remember_users(ready.clients.users)
-        self.audit += ready.clients.audit
-        for job in ready.clients.backup_jobs:
-            self.disk.snapshot_work.append(partial(self._do_backup_job, job))
-        if ready.clients.answered:
-            self.node.meter.replies_sent(ready.clients.answered, self.now)
-        bytes_to = Counter()
-        for number, data in ready.clients.replies:
-            bytes_to[number] += len(data)
-            if number in self.clients and not self.clients[number].is_closed:
-                self.clients[number].deliver(data)
-        self.largest_output = max(self.largest_output, *bytes_to.values(), 0)
-        self.largest_turn = max(self.largest_turn, bytes_to.total())
-        for number in ready.clients.closing + ready.clients.broken:
-            if number in self.clients:
-                self.clients.pop(number).is_closed = True
-                self.node.gateway.close_connection(number, self.now)
-        for number in ready.clients.evicted + ready.clients.killed:
-            self.clients.pop(number).is_closed = True
-        self.has_input |= any(
-            client.unread and not self.node.gateway.is_congested(client.id)
-            for client in self.clients.values()
-        )
-        return packets
+        driver = self.driver
+        was_writing = driver.write is not None
+        if not driver.run_urgent():
+            self.has_input = False
+            self._measure(driver.run_turn())
+            self.has_input |= any(
+                client.unread and not self.node.gateway.is_congested(client.id)
+                for client in self.clients.values()
+            )
+        if driver.write is not None and not was_writing:
+            self.node.meter.sync_began(driver.write, self.now)
 
-    def _carry_out(self, ready):
-        if ready.write is not None:
-            assert self.disk.pending is None, "at most one write is on its way"
-            self.disk.pending = ready.write
-            self.node.meter.sync_began(ready.write, self.now)
-        self._plan_snapshot_work(ready)
-        return [Packet(self.me, envelope.to, envelope.message) for envelope in ready.messages]
-
-    def _plan_snapshot_work(self, ready):
-        work = self.disk.snapshot_work
-        if ready.snapshot_part is not None:
-            work.append(partial(self._write_part, ready.snapshot_part))
-        work.extend(partial(self._read_chunk, chunk) for chunk in ready.chunks_to_send)
-        work.extend(partial(self._write_chunk, chunk) for chunk in ready.received_chunks)
-        if ready.restore_from is not None:
-            self._restorations += 1
-            sections = self.disk.snapshots.sections()
-            work.append(partial(self._restore, self._restorations, sections))
+    def _measure(self, ready):
+        self.audit += ready.audit
+        if ready.answered:
+            self.node.meter.replies_sent(ready.answered, self.now)
+        if ready.replies:
+            bytes_to = Counter()
+            for number, data in ready.replies:
+                bytes_to[number] += len(data)
+            self.largest_output = max(self.largest_output, *bytes_to.values())
+            self.largest_turn = max(self.largest_turn, bytes_to.total())
 
     def work_on_snapshots(self):
-        """Does the next snapshot work; returns the messages to send, None if there is no work."""
-        if not self.disk.snapshot_work:
-            return None
+        """Does the next job on snapshots or backups; returns whether there was one."""
+        if not self.driver.jobs:
+            return False
+        self.driver.run_job()
+        self.driver.report_job()
         self.has_input = True
-        return self.disk.snapshot_work.popleft()()
-
-    def _write_part(self, part):
-        try:
-            stored = self.disk.snapshots.write(part)
-        except DiskFullError:
-            self.node.replica.snapshot_failed(self.now)
-        else:
-            self.node.replica.snapshot_written(stored, self.now)
-        return []
-
-    def _read_chunk(self, chunk):
-        try:
-            envelope = read_chunk(self.disk.snapshots, chunk)
-        except CorruptionError:
-            self.node.replica.snapshot_damaged(chunk.request.snapshot.index, self.now)
-            return []
-        return [] if envelope is None else [Packet(self.me, envelope.to, envelope.message)]
-
-    def _write_chunk(self, chunk):
-        try:
-            next_offset = write_chunk(self.disk.snapshots, chunk)
-        except DiskFullError:
-            next_offset = 0
-        self.node.replica.chunk_written(chunk, next_offset, self.now)
-        return []
-
-    def _do_backup_job(self, job):
-        try:
-            result = self._backup_jobs.do(job, date_s=self.date_ms // 1000)
-        except CorruptionError:
-            result = BackupFailed(job.number)
-        self.node.gateway.backup_job_done(result)
-        return []
-
-    def _restore(self, restoration, sections):
-        if restoration == self._restorations:  # else a newer snapshot has come meanwhile
-            section = next(sections, None)
-            if section is not None:
-                self.node.replica.restore(section, self.now)
-                self.disk.snapshot_work.append(partial(self._restore, restoration, sections))
-        return []
+        return True
 
     def complete_write(self):
-        """Makes the write under way durable; returns whether there was one."""
-        if self.disk.pending is None:
+        """Makes the write under way durable, which a crash would lose; False if there is none."""
+        if self.driver.write is None:
             return False
-        number = self.disk.complete()
+        if self.store.needs_next_segment:
+            self.store.prepare_next_segment()
+        self.driver.append()
         self.node.meter.sync_ended(self.now)
-        self.node.replica.persisted(number, self._cluster.now, raft_state_bytes=self.disk.size)
+        self.driver.sync()
+        if self.store.has_dead_segments:
+            self.store.remove_dead_segments()
         self.has_input = True
         return True
 
 
-class Cluster:
-    """Several nodes, the network between them, and their clients.
+class Cluster(SimulatedCluster):
+    """Several running nodes, the network between them, and their clients.
 
     Args:
         size: the nodes have the ids 1 to `size`.
@@ -454,7 +359,6 @@ class Cluster:
         self.features = features
         self.memories = memories or {}
         self.timer = timer
-        self.rng = random.Random(seed)
         self.node_settings = NodeSettings(
             raft=settings or Settings(),
             sessions=session_limits or SessionLimits(),
@@ -463,10 +367,7 @@ class Cluster:
             levels=levels,
             admin_password=admin_password,
         )
-        self.now = 0
-        self.clock_errors_ms = Counter()
-        """How much too much the wall clocks show, by node."""
-        self.network = []
+        """With which a server starts."""
         self.held = []
         self.cut = set()
         """The directions, (sender, receiver), in which nothing gets through."""
@@ -474,40 +375,34 @@ class Cluster:
         """Which packets are lost."""
         self.holds = lambda _: False
         """Which packets wait in `held` until `release`."""
-        self.down = set()
-        ids = [NodeId(number) for number in range(1, size + 1)]
-        members = tuple(Member(node, f"peer:{node}", f"client:{node}") for node in ids)
-        self.servers = {}
-        for node in ids:
-            self.servers[node] = Server(self, node, Disk(node, members))
+        small_segments = msgspec.structs.replace(HEALTHY, segment_size=SEGMENT_SIZE)
+        super().__init__(size, rng=random.Random(seed), settings=small_segments)
+        for server in self.servers.values():
+            self.restart(server)
 
-    # ------------------------------------------------------------------ servers by role
+    def _member(self, node):
+        return Member(node, f"peer:{node}", f"client:{node}")
 
-    def __getitem__(self, node):
-        return self.servers[NodeId(node)]
+    def _new_network(self, faults, watcher):
+        return HeldNetwork(self.scheduler, self.rng, faults, self.trace, watcher)
 
-    @property
-    def up(self):
-        """The running servers."""
-        return [server for node, server in self.servers.items() if node not in self.down]
+    def _new_server(self, member, founders):
+        return Server(self, member, founders)
 
-    @property
-    def leader(self):
-        """The leader of the greatest term."""
-        leaders = [server for server in self.up if server.node.raft.is_leader]
-        return max(leaders, key=lambda server: server.node.raft.current_term)
+    @SimulatedCluster.now.setter
+    def now(self, now):
+        self.scheduler.now = now
 
     @property
-    def followers(self):
-        """All other running servers, in the order of their ids."""
-        leader = self.leader
-        return [server for server in self.up if server is not leader]
+    def down(self):
+        """The ids of the servers that do not run."""
+        return {node for node, server in self.servers.items() if not server.is_up}
 
     def add(self, node):
         """Starts a server with an empty disk, which is not a member."""
-        new = NodeId(node)
-        self.servers[new] = Server(self, new, Disk(new, ()))
-        return self.servers[new]
+        server = super().add(node)
+        self.restart(server)
+        return server
 
     # ------------------------------------------------------------------ what moves
 
@@ -518,25 +413,22 @@ class Cluster:
             deadline = server.node.deadline(self.now)
             server.has_input |= deadline is not None and deadline <= self.now
             moved |= server.has_input
-            self.network += server.turn()
-            if not server.disk.is_stalled:
+            server.turn()
+            if not server.writes_are_stalled:
                 moved |= server.complete_write()
-            if not server.disk.snapshots_are_stalled:
-                packets = server.work_on_snapshots()
-                moved |= packets is not None
-                self.network += packets or []
+            if not server.snapshots_are_stalled:
+                moved |= server.work_on_snapshots()
         return moved
 
     def hand_over(self, packet):
         """Delivers one packet, if its receiver runs."""
-        if packet.to not in self.down:
-            self[packet.to].receive(packet)
+        self[packet.to].receive(packet)
 
     def settle(self):
         """Runs everything that needs no time to pass."""
         for _ in range(MANY_TURNS):
             moved = self.collect()
-            packets, self.network = self.network, []
+            packets = self.network.take()
             for packet in packets:
                 if (packet.sender, packet.to) in self.cut or self.loses(packet):
                     continue
@@ -554,8 +446,7 @@ class Cluster:
         for server in self.up:
             server.wake()
         self.collect()
-        packets, self.network = self.network, []
-        for packet in packets:
+        for packet in self.network.take():
             if (packet.sender, packet.to) not in self.cut:
                 self.hand_over(packet)
 
@@ -567,7 +458,7 @@ class Cluster:
     def release(self):
         """Delivers the packets that were held back, and holds back no more."""
         self.holds = lambda _: False
-        self.network = self.take_held() + self.network
+        self.network.packets[:0] = self.take_held()
         self.settle()
 
     def run(self, microseconds):
@@ -621,26 +512,37 @@ class Cluster:
                 self[sender].greet(self[receiver])
         self.loses = lambda _: False
         for server in self.up:
-            server.disk.is_stalled = server.disk.snapshots_are_stalled = False
+            server.writes_are_stalled = server.snapshots_are_stalled = False
         self.release()
 
     def crash(self, server):
         """Crashes a server. The others notice that its links are lost."""
-        self.down.add(server.me)
         for client in server.clients.values():
             client.is_closed = True
-        server.clients.clear()
-        server.disk.files.kill()
-        for other in self.up:
-            other.link_changed(server.me, up=False)
+        server.kill(power=False)
+        self._report_links()
 
     def restart(self, server):
-        """Restarts a server from its disk."""
-        self.down.remove(server.me)
+        """Starts a server from its disk, and lets it exchange hellos with the others."""
         server.start()
+        assert server.is_up, server.failure
         for other in self.up:
-            if other is not server:
-                other.link_changed(server.me, up=True)
+            if other is not server and (server.me, other.me) not in self.cut:
+                server.greet(other)
+                other.greet(server)
+        self._report_links()
+
+    def reboot(self, server):
+        self.crash(server)
+        self.restart(server)
+
+    def set_clock_errors(self, errors_ms):
+        """Sets how far the wall clocks are ahead, by node; the others are exact."""
+        for node, server in self.servers.items():
+            server.clock.unix_error_ms = errors_ms.get(node, 0)
+
+    def _report_links(self):
+        self.scheduler.run_until(self.now, lambda: None)
 
 
 class Sent:

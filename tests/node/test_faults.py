@@ -55,7 +55,7 @@ class World:
                 self.cluster.release()
             case 3:
                 server = self.rng.choice(self.cluster.up)
-                server.disk.is_stalled = not server.disk.is_stalled
+                server.writes_are_stalled = not server.writes_are_stalled
             case 4:
                 self.cluster.isolate(self.rng.choice(self.cluster.up).me)
             case 5 if len(self.cluster.up) * 2 > len(self.cluster.servers) + 1:
@@ -68,7 +68,7 @@ class World:
                 self.leave(self.rng.choice(list(self.clients)))
             case 9:
                 server = self.rng.choice(self.cluster.up)
-                server.disk.snapshots_are_stalled = not server.disk.snapshots_are_stalled
+                server.snapshots_are_stalled = not server.snapshots_are_stalled
         self.cluster.run(self.rng.choice([0, 1000, 20_000, SECOND // 2]))
         self.collect()
 

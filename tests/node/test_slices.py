@@ -403,13 +403,13 @@ def test_pipeline_that_stalls_is_answered_before_it_is_sent_again():
     cluster = started(size=1)
     server = cluster.leader
     client = server.connect()
-    server.disk.is_stalled = True
+    server.writes_are_stalled = True
     for count in (1, 150):
         client.send(
             "QUORATE.EXEC", 0, *[4, "SETRANGE", "text", 999_999, "x", 2, "DEL", "text"] * count
         )
         cluster.settle()
-    server.disk.is_stalled = False
+    server.writes_are_stalled = False
     cluster.now += 2 * SECOND
     await_replies(cluster, client)
     answered_at = cluster.now

@@ -130,7 +130,7 @@ def test_snapshots_shorten_the_log(
     for server in small.up:
         found = status(server)
         assert found["snapshot_index"] > 0
-        assert found["snapshot_bytes"] == server.disk.snapshots.newest.size
+        assert found["snapshot_bytes"] == server.store.snapshots.newest.size
         assert found["raft_state_bytes"] <= BOUND + 1000
         raft = server.node.raft
         assert 0 < raft.log_start.index <= raft.snapshot.index <= raft.commit_index
@@ -152,12 +152,12 @@ def test_without_a_bound_none_is_taken(parts):
 
 def test_clients_are_served_during_snapshot(parts):
     leader = parts.leader
-    leader.disk.snapshots_are_stalled = True
+    leader.snapshots_are_stalled = True
     covered = leader.node.state.last_applied
     assert ask(parts, leader, "QUORATE.SNAPSHOT") == b"Background snapshot started"
     for number in range(20):
         assert ask(parts, leader, "APPEND", "k", "x") == number + 1
-    leader.disk.snapshots_are_stalled = False
+    leader.snapshots_are_stalled = False
     parts.run(SECOND)
     # The snapshot has the state as of its beginning. Later writes are in the log.
     assert status(leader)["snapshot_index"] == covered
@@ -192,14 +192,14 @@ def test_answer_precedes_the_snapshot(parts):
 
 def test_request_during_snapshot_follows(parts):
     server = parts.leader
-    server.disk.snapshots_are_stalled = True
+    server.snapshots_are_stalled = True
     first = server.node.state.last_applied
     assert ask(parts, server, "QUORATE.SNAPSHOT") == b"Background snapshot started"
     ask(parts, server, "SET", "k", "v")
     assert ask(parts, server, "QUORATE.SNAPSHOT") == b"Background snapshot scheduled"
     assert ask(parts, server, "QUORATE.SNAPSHOT") == b"Background snapshot scheduled"
     assert status(server)["snapshot_taking"]["index"] == first
-    server.disk.snapshots_are_stalled = False
+    server.snapshots_are_stalled = False
     parts.run(SECOND)
     assert status(server)["snapshot_index"] == first + 1
     assert status(server)["snapshot_taking"] is None
@@ -218,7 +218,7 @@ def test_snapshot_is_up_to_date(cluster):
 
 def test_its_progress_can_be_seen(parts):
     server = parts.leader
-    server.disk.snapshots_are_stalled = True
+    server.snapshots_are_stalled = True
     ask_alone(server, "QUORATE.SNAPSHOT")
     index = server.node.state.last_applied
     offsets = []
@@ -371,7 +371,7 @@ def restarting(cluster):
     snapshot_everywhere(cluster)
     cluster.crash(server)
     cluster.restart(server)
-    server.disk.snapshots_are_stalled = True
+    server.snapshots_are_stalled = True
     return server
 
 
@@ -476,7 +476,7 @@ def test_clients_of_restoring_follower(parts):
     assert lagging(parts) is follower
     parts.run_until_shed(follower)
     reader, writer, both = (follower.connect() for _ in range(3))
-    follower.disk.snapshots_are_stalled = True
+    follower.snapshots_are_stalled = True
     parts.cut.clear()
     parts.run(SECOND)
     parts.run_until_led()
@@ -508,7 +508,7 @@ def test_clients_of_restoring_follower(parts):
 
 def test_transfer_progress_is_reported(parts):
     follower = lagging(parts)
-    follower.disk.snapshots_are_stalled = True
+    follower.snapshots_are_stalled = True
     parts.cut.clear()
     parts.run(SECOND)
     parts.run_until_led()
@@ -534,7 +534,7 @@ def test_transfer_progress_is_reported(parts):
 
 def test_newer_snapshot_replaces_unfinished(parts):
     follower = parts.followers[0]
-    follower.disk.snapshots_are_stalled = True
+    follower.snapshots_are_stalled = True
     ask(parts, follower, "QUORATE.SNAPSHOT")
     assert status(follower)["snapshot_taking"] is not None
     assert lagging(parts) is follower
@@ -686,7 +686,7 @@ def test_damaging_follower_costs_no_snapshot(
 ):
     follower = lagging(parts)
     index = status(parts.leader)["snapshot_index"]
-    follower.disk.snapshots_are_stalled = True
+    follower.snapshots_are_stalled = True
     parts.cut.clear()
     sizes = []
     for _ in range(300):

@@ -75,14 +75,14 @@ def test_outage_of_a_single_node_counts():
 @pytest.mark.parametrize("error_ms", [-10_000_000, 10_000_000])
 def test_one_wrong_clock_changes_nothing(cluster, error_ms):
     ask(cluster, "SET", "k", "v", "EX", "7200")
-    cluster.clock_errors_ms[2] = error_ms
+    cluster[2].clock.unix_error_ms = error_ms
     power_failure(cluster, HOUR)
     assert ask(cluster, "TTL", "k") == pytest.approx(3600, abs=5)
 
 
 def test_clocks_that_disagree(cluster):
     ask(cluster, "SET", "k", "v", "EX", "1800")
-    cluster.clock_errors_ms.update({1: 10_000_000, 2: -10_000_000})
+    cluster.set_clock_errors({1: 10_000_000, 2: -10_000_000})
     power_failure(cluster, HOUR)
     assert ask(cluster, "TTL", "k") == pytest.approx(1800, abs=5)
 
@@ -95,7 +95,7 @@ def test_majority_that_agrees_only_later(cluster, later_leaders):
     """
     ask(cluster, "SET", "short", "v", "EX", "1800")
     ask(cluster, "SET", "long", "v", "EX", "7200")
-    cluster.clock_errors_ms[2] = -10_000_000
+    cluster[2].clock.unix_error_ms = -10_000_000
     for server in list(cluster.up):
         cluster.crash(server)
     cluster.now += HOUR
@@ -114,7 +114,7 @@ def test_majority_that_agrees_only_later(cluster, later_leaders):
 
 
 def test_date_never_goes_back(cluster):
-    cluster.clock_errors_ms.update({1: -10_000_000, 2: -10_000_000, 3: -10_000_000})
+    cluster.set_clock_errors({1: -10_000_000, 2: -10_000_000, 3: -10_000_000})
     power_failure(cluster, SECOND)
     for server in cluster.up:
         assert server.node.state.date_ms >= START_MS

@@ -17,7 +17,8 @@ def test_follower_writes_before_applying():
     applied = node.state.last_applied
     assert applied < leader.node.state.last_applied, "the next message tells that it is committed"
     client.send("SET", "k", "w")
-    packet = next(packet for packet in leader.turn() if packet.to == cluster.followers[0].me)
+    leader.turn()
+    packet = next(each for each in cluster.network.take() if each.to == cluster.followers[0].me)
     node.replica.receive(packet.sender, packet.message, cluster.now)
     urgent = node.replica.take_urgent(cluster.now)
     assert urgent is not None

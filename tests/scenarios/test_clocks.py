@@ -14,7 +14,7 @@ import ast
 from pathlib import Path
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, Cluster
+from tests.simulation.cluster import MS, SECOND, started
 
 import quorate
 
@@ -28,7 +28,7 @@ OTHER_CLOCKS = {
 
 def jump(*, is_leader):
     """Lets the monotonic clock of a server jump a year ahead, while a session is used."""
-    cluster = Cluster()
+    cluster = started()
     servers = list(cluster.servers.values())
     session = cluster.call(servers[0], "QUORATE.SESSION")
     for number in range(1, 10):

@@ -1,7 +1,7 @@
 """Servers that are cut off in part or for a while, and what they do to the leader."""
 
 import pytest
-from tests.simulation.cluster import SECOND, TIMEOUT, Cluster, settings, term_of, value_at
+from tests.simulation.cluster import SECOND, TIMEOUT, settings, started, term_of, value_at
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
@@ -21,7 +21,7 @@ def check_writes(cluster, *servers):
 
 
 def rejoin(raft):
-    cluster = Cluster(settings=settings(raft=raft))
+    cluster = started(settings=settings(raft=raft))
     leader, (absent, other) = cluster.leader, cluster.followers
     term = term_of(leader)
     cluster.network.cut(cluster.links_of(absent))
@@ -51,7 +51,7 @@ def test_rejoining_node_deposes_no_leader():
 
 
 def cut_one_link(raft):
-    cluster = Cluster(settings=settings(raft=raft))
+    cluster = started(settings=settings(raft=raft))
     leader, (one, other) = cluster.leader, cluster.followers
     term = term_of(leader)
     cluster.network.cut(links_between({leader.id}, {one.id}))
@@ -86,7 +86,7 @@ def test_one_failed_link_deposes_no_leader():
 
 
 def cut_off_in_part(raft):
-    cluster = Cluster(5, settings=settings(raft=raft))
+    cluster = started(5, settings=settings(raft=raft))
     three = cluster.leader
     one, two, four, five = cluster.followers
     cluster.network.cut(links_between({four.id}, {one.id, three.id, five.id}))
@@ -116,7 +116,7 @@ def test_nodes_with_one_link_depose_no_leader():
 
 
 def connect_only_one(raft, *, seed=1):
-    cluster = Cluster(5, settings=settings(raft=raft), seed=seed)
+    cluster = started(5, settings=settings(raft=raft), seed=seed)
     middle, *others = cluster.followers
     around = [cluster.leader, *others]
     for server in around:
@@ -163,7 +163,7 @@ def test_node_of_lower_term_catches_up(seed):
     A. (The opposite case, an old term with a longer log, is etcd-io/etcd#8501. Both are also tested
     with Raft cores alone, in `tests/raft/test_dissertation.py`.)
     """
-    cluster = Cluster(seed=seed)
+    cluster = started(seed=seed)
     absent = cluster.followers[0]
     old_term = term_of(absent)
     cluster.network.cut(cluster.links_of(absent))

@@ -1,7 +1,7 @@
 """After a failover or a restart, a server has all data, and each write once."""
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, Cluster, settings, value_at
+from tests.simulation.cluster import MS, SECOND, settings, started, value_at
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -19,7 +19,7 @@ def test_new_leader_has_all_data():
     Here leaders are killed, lose power and are cut off, and all servers lose power at once. The
     next leader answers at once with everything that was acknowledged, including clients' sessions.
     """
-    cluster = Cluster()
+    cluster = started()
     session = cluster.call(cluster.leader, "QUORATE.SESSION")
     for failover in range(9):
         leader = cluster.leader
@@ -74,7 +74,7 @@ def test_crash_applies_each_entry_once(snapshots):
     the same file. A server that dies at any moment of applying, or of taking a snapshot, starts
     from that, and has each append once.
     """
-    cluster = Cluster(settings=settings(raft=ONE_BY_ONE, snapshots=snapshots))
+    cluster = started(settings=settings(raft=ONE_BY_ONE, snapshots=snapshots))
     appended = 0
     for number, moment in enumerate(range(0, 6 * MS, 200)):
         victim = list(cluster.servers.values())[number % 3]

@@ -12,7 +12,7 @@ next start removes the unfinished segment; with free space the node then catches
 """
 
 import pytest
-from tests.simulation.cluster import MS, TIMEOUT, Cluster, settings, value_at
+from tests.simulation.cluster import MS, TIMEOUT, settings, started, value_at
 
 from quorate.replica.settings import SnapshotSettings
 from quorate.testing.simulator.rare_events import count_rare_events
@@ -30,7 +30,7 @@ class Load:
     """A cluster of three, clients at two of its servers, and the victim: the third one."""
 
     def __init__(self, *, victim_leads):
-        self.cluster = Cluster(settings=SETTINGS)
+        self.cluster = started(settings=SETTINGS)
         self.victim = self.cluster.leader if victim_leads else self.cluster.followers[0]
         others = [server for server in self.cluster.servers.values() if server is not self.victim]
         self._clients = [self.cluster.client(server) for server in others]

@@ -15,7 +15,7 @@ on meanwhile, so that it can notice the pause, or stood still.
 """
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, Cluster, settings
+from tests.simulation.cluster import MS, SECOND, settings, started
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
@@ -51,7 +51,7 @@ class Load:
     """A cluster of three, with a reader at each server and a writer at each follower."""
 
     def __init__(self, seed):
-        self.cluster = Cluster(seed=seed, settings=settings(raft=SHORT_TIMEOUTS))
+        self.cluster = started(seed=seed, settings=settings(raft=SHORT_TIMEOUTS))
         self.leader = self.cluster.leader
         one, other = self.cluster.followers
         self.cluster.network.slow_down(links_between({one.id}, {other.id}), DELAY)

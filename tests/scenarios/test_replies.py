@@ -1,7 +1,7 @@
 """Replies to writes that were forwarded to another node, or may have been."""
 
 import pytest
-from tests.simulation.cluster import LIMITS, MS, SECOND, Cluster, settings, value_at
+from tests.simulation.cluster import LIMITS, MS, SECOND, settings, started, value_at
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
@@ -54,7 +54,7 @@ class User:
 
 
 def forward_many_writes(seed):
-    cluster = Cluster(settings=settings(raft=SHORT_TIMEOUTS), network=BAD_NETWORK, seed=seed)
+    cluster = started(settings=settings(raft=SHORT_TIMEOUTS), network=BAD_NETWORK, seed=seed)
     users = [
         User(cluster, server, number)
         for number in range(len(SIZES))
@@ -117,7 +117,7 @@ def write_and_fail(fault, moment_us):
     Returns:
         For each reply, the outcome by the reply, and whether the write took effect.
     """
-    cluster = Cluster()
+    cluster = started()
     leader = cluster.leader
     calls = {
         server.id: cluster.client(server).send("APPEND", f"at-{server.id}", "x")

@@ -14,7 +14,7 @@ afterwards it has the same state as the others.
 
 from itertools import product
 
-from tests.simulation.cluster import MS, SECOND, Cluster, settings, value_at
+from tests.simulation.cluster import MS, SECOND, settings, started, value_at
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -32,7 +32,7 @@ class Load:
     """A cluster of three, with one follower that repeatedly needs a snapshot."""
 
     def __init__(self):
-        self.cluster = Cluster(settings=SETTINGS)
+        self.cluster = started(settings=SETTINGS)
         self.follower = self.cluster.followers[0]
         self._round = 0
         self._pieces_before = 0

@@ -11,7 +11,7 @@ Sessions expire by cluster time, which no single server determines.
 """
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, TIMEOUT, Cluster, settings, term_of
+from tests.simulation.cluster import MS, SECOND, TIMEOUT, settings, started, term_of
 
 from quorate.replica.settings import SessionLimits
 
@@ -42,7 +42,7 @@ def check_exactly_once(cluster, calls, *, within_us):
 
 
 def test_stalled_disk_deposes_no_leader():
-    cluster = Cluster(settings=SETTINGS)
+    cluster = started(settings=SETTINGS)
     leader = cluster.leader
     term = term_of(leader)
     leader.disk.stall(STALL)
@@ -52,7 +52,7 @@ def test_stalled_disk_deposes_no_leader():
 
 
 def test_stalled_process_loses_leadership():
-    cluster = Cluster(settings=SETTINGS)
+    cluster = started(settings=SETTINGS)
     leader = cluster.leader
     term = term_of(leader)
     leader.disk.stall(STALL)
@@ -67,7 +67,7 @@ def test_stalled_process_loses_leadership():
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_isolated_stalled_leader_serves_nothing(is_paused):
     """#13527: the machine had lost its volume and its network."""
-    cluster = Cluster(settings=SETTINGS)
+    cluster = started(settings=SETTINGS)
     old, others = cluster.leader, cluster.followers
     assert cluster.call(old, "SET", "other", "before") == b"OK"
     cluster.network.cut(cluster.links_of(old))

@@ -10,11 +10,14 @@ across its end, so that they are lost, torn or kept. Then the server has the old
 one.
 """
 
+import random
+
 import pytest
-from tests.simulation.cluster import MS, Cluster, settings
+from tests.simulation.cluster import MS, settings
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
+from quorate.testing.simulator.cluster import SimulatedCluster
 
 VOTER = NodeId(3)
 TERMS = 45
@@ -29,7 +32,9 @@ class Voter:
     """
 
     def __init__(self, seed):
-        self.cluster = Cluster(settings=settings(segment_size=4_096), seed=seed, starts=False)
+        self.cluster = SimulatedCluster(
+            settings=settings(segment_size=4_096), rng=random.Random(seed)
+        )
         self.server = self.cluster.servers[VOTER]
         self.server.start()
 

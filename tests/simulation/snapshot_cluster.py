@@ -1,6 +1,8 @@
 """A cluster of three with a large state, whose clients keep writing while servers lose power."""
 
-from tests.simulation.cluster import MS, Cluster, address, value_at
+import random
+
+from tests.simulation.cluster import MS, value_at
 
 from quorate.client.core.settings import ClerkSettings
 from quorate.kv.query import read
@@ -9,6 +11,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.testing.simulator.checks.history import History
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.settings import ClientSettings, ServerSettings
 from quorate.testing.simulator.workloads.clients import LargeValuesClient, PlainClient
 
@@ -32,11 +35,12 @@ BUSY_WRITER = ClientSettings(
 )
 
 
-class SnapshotCluster(Cluster):
+class SnapshotCluster(SimulatedCluster):
     """Restarts servers that have ended, and checks the history of its clients in the end."""
 
     def __init__(self, *, seed=1, settings=SETTINGS, count=3):
-        super().__init__(count, settings=settings, seed=seed)
+        super().__init__(count, settings=settings, rng=random.Random(seed))
+        self.start()
         self.history = History()
         self.clients = []
 
@@ -44,11 +48,11 @@ class SnapshotCluster(Cluster):
 
     def add_clients(self, victim):
         """Adds two clients that write anywhere, and one that writes large values to the others."""
-        everywhere = [address(node) for node in self.servers]
+        everywhere = [address_of(node) for node in self.servers]
         for number in range(2):
             self._add_writer(b"writer-%d" % number, everywhere, WRITER)
         self.add_large_values(
-            [address(node) for node in self.servers if node != victim.id],
+            [address_of(node) for node in self.servers if node != victim.id],
             min_bytes=40_000,
             max_bytes=70_000,
             keys=LARGE_VALUES,
@@ -56,7 +60,7 @@ class SnapshotCluster(Cluster):
 
     def add_busy_client(self, server):
         """Adds a client that writes many small entries to one server."""
-        return self._add_writer(b"busy", [address(server.id)], BUSY_WRITER)
+        return self._add_writer(b"busy", [address_of(server.id)], BUSY_WRITER)
 
     def add_large_values(self, servers, **options):
         client = LargeValuesClient(

@@ -9,13 +9,14 @@ Here the leader keeps its log for a while for followers that receive a snapshot.
 
 import msgspec
 import pytest
-from tests.simulation.cluster import MS, SECOND, address
+from tests.simulation.cluster import MS, SECOND
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 
 from quorate.node.settings import NodeSettings
 from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.settings import ServerSettings
 
 LIMIT = 30_000
@@ -49,7 +50,7 @@ class Load(SnapshotCluster):
             self.victim.kill(power=False)
             self.wait_for_leader()
         self.add_large_values(
-            [address(self.leader.id)], max_bytes=4_000, keys=200, pause_us=10 * MS
+            [address_of(self.leader.id)], max_bytes=4_000, keys=200, pause_us=10 * MS
         )
         self.run(4 * SECOND)
 

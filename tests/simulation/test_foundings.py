@@ -1,47 +1,26 @@
 """The founding rule, in simulated clusters: scripted step by step, or drawn."""
 
-import random
-
 import pytest
 
 from quorate.node.settings import NodeSettings
-from quorate.raft.configuration import Member, NodeId
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.foundings import simulate_foundings
-from quorate.testing.simulator.machines.clock import Clock
-from quorate.testing.simulator.machines.network import Network, links_between
-from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
-from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.settings import PERFECT, ServerSettings
+from quorate.testing.simulator.machines.network import links_between
+from quorate.testing.simulator.settings import ServerSettings
 
 SETTINGS = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=16_384)
 
 
-class Founders:
+class Founders(SimulatedCluster):
     """Three servers that keep the command that founds their cluster. None runs yet."""
 
     def __init__(self, *, rejoin=False):
-        self.scheduler = Scheduler()
-        self.network = Network(
-            self.scheduler, random.Random(1), PERFECT, Trace(self.scheduler), None
-        )
-        members = tuple(Member(NodeId(node), client_address=f"server:{node}") for node in (1, 2, 3))
-        self.servers = {}
-        for member in members:
-            server = self.servers[member.id] = SimulatedServer(
-                member,
-                members,
-                scheduler=self.scheduler,
-                network=self.network,
-                clock=Clock(self.scheduler, start=0, rate_permille=1000),
-                rng=random.Random(member.id),
-                settings=SETTINGS,
-                peer=self.servers.__getitem__,
-                handshakes=True,
-            )
+        super().__init__(settings=SETTINGS, handshakes=True)
+        for server in self.in_use:
             if rejoin:
                 server.patience_us = None
 
-    def start(self, *nodes, then_s):
+    def start_some(self, *nodes, then_s):
         for node in nodes:
             self.servers[node].start()
         self.wait(then_s)
@@ -85,7 +64,7 @@ class Founders:
 
     def agree_and_cut_off_node_3(self):
         """Lets all agree to a founding, of which only nodes 1 and 2 get entries."""
-        self.start(1, 2, 3, then_s=0.2)
+        self.start_some(1, 2, 3, then_s=0.2)
         assert self.servers[3].node.founding.origin.identity
         self.network.cut(links_between({3}, {1, 2}))
         self.wait(3)
@@ -94,29 +73,29 @@ class Founders:
 
 def test_all_members_found_at_once_and_keep_the_identity():
     cluster = Founders()
-    cluster.start(1, 2, 3, then_s=2)
+    cluster.start_some(1, 2, 3, then_s=2)
     (identity,) = cluster.identities(1, 2, 3)
     assert len(identity) == 32
     cluster.kill(1, 2, 3)
-    cluster.start(1, then_s=0)
+    cluster.start_some(1, then_s=0)
     assert cluster.identities(1) == {identity}
 
 
 def test_a_majority_founds_after_its_time_limit_and_a_late_member_follows():
     cluster = Founders()
-    cluster.start(1, 2, then_s=9.5)
+    cluster.start_some(1, 2, then_s=9.5)
     assert not cluster.has_leader
     cluster.wait(3)
     assert cluster.has_leader
-    cluster.start(3, then_s=1)
+    cluster.start_some(3, then_s=1)
     assert len(cluster.identities(1, 2, 3)) == 1
 
 
 def test_with_rejoin_all_members_must_answer():
     cluster = Founders(rejoin=True)
-    cluster.start(1, 2, then_s=30)
+    cluster.start_some(1, 2, then_s=30)
     assert not cluster.has_leader
-    cluster.start(3, then_s=2)
+    cluster.start_some(3, then_s=2)
     assert cluster.has_leader
 
 
@@ -127,9 +106,9 @@ def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
     cluster.kill(1)
     cluster.wipe(2)
     cluster.network.heal()
-    cluster.start(2, then_s=30)
+    cluster.start_some(2, then_s=30)
     assert (cluster.status(2).term, cluster.status(3).term) == (0, 0)
-    cluster.start(1, then_s=3)
+    cluster.start_some(1, then_s=3)
     assert cluster.has_leader
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
@@ -139,29 +118,29 @@ def test_a_founder_without_entries_votes_after_a_restart():
     cluster.agree_and_cut_off_node_3()
     cluster.kill(1, 2, 3)
     cluster.network.heal()
-    cluster.start(1, 3, then_s=3)
+    cluster.start_some(1, 3, then_s=3)
     assert cluster.has_leader
 
 
 def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     """It might replace a directory that has committed entries with node 1."""
     cluster = Founders()
-    cluster.start(1, 2, then_s=13)
+    cluster.start_some(1, 2, then_s=13)
     cluster.kill(1, 2)
-    cluster.start(2, 3, then_s=15)
+    cluster.start_some(2, 3, then_s=15)
     assert not cluster.has_leader
     assert (cluster.status(2).abstains, cluster.status(3).abstains) == (False, True)
-    cluster.start(1, then_s=3)
+    cluster.start_some(1, then_s=3)
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
 
 def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_directory():
     """It acknowledged writes, and after the loss of its disk the other founder took the new one."""
     cluster = Founders()
-    cluster.start(1, 2, then_s=13)
+    cluster.start_some(1, 2, then_s=13)
     (follower,) = (node for node, raft in cluster.rafts.items() if not raft.is_leader)
     cluster.network.cut(links_between({follower}, {1, 2, 3} - {follower}))
-    cluster.start(3, then_s=3)
+    cluster.start_some(3, then_s=3)
     assert cluster.status(3).last_index == 0
     cluster.network.heal()
     cluster.wait(5)
@@ -170,11 +149,11 @@ def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_dire
 
 def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
     cluster = Founders()
-    cluster.start(1, 2, then_s=13)
+    cluster.start_some(1, 2, then_s=13)
     (leader,) = (node for node, raft in cluster.rafts.items() if raft.is_leader)
     other = 3 - leader
     cluster.network.cut(links_between({leader}, {3}))
-    cluster.start(3, then_s=1)  # the other founder meets it while it is empty
+    cluster.start_some(3, then_s=1)  # the other founder meets it while it is empty
     cluster.network.heal()
     while cluster.rafts[other].configuration_is_committed:
         cluster.wait(0.000_05)
@@ -194,9 +173,9 @@ def test_a_second_founding_never_mixes_with_the_first(lost):
     cluster.kill(1, 3)
     cluster.wipe(*lost)
     cluster.network.heal()
-    cluster.start(2, 3, then_s=14)
+    cluster.start_some(2, 3, then_s=14)
     assert cluster.has_leader
-    cluster.start(1, then_s=3)
+    cluster.start_some(1, then_s=3)
     assert cluster.status(1).cluster_identity == first.cluster_identity
     assert cluster.identities(2, 3).isdisjoint({first.cluster_identity, ""})
     assert (cluster.status(1).leader, cluster.status(1).last_index) == (None, first.last_index)
@@ -206,11 +185,11 @@ def test_a_second_founding_never_mixes_with_the_first(lost):
 def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
     """Node 3 refused the new directory of node 2 for ever, as one that was replaced."""
     cluster = Founders()
-    cluster.start(1, 2, then_s=13)
+    cluster.start_some(1, 2, then_s=13)
     cluster.kill(1, 2)
-    cluster.start(2, 3, then_s=1)
+    cluster.start_some(2, 3, then_s=1)
     cluster.wipe(1, 2)
-    cluster.start(1, 2, then_s=3)
+    cluster.start_some(1, 2, then_s=3)
     assert len(cluster.identities(1, 2, 3) - {""}) == 1
     assert cluster.status(3).last_index > 0
 
@@ -218,27 +197,27 @@ def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
 def test_a_new_directory_has_to_hear_all_members_itself():
     """Node 3 founded again with an old hello of node 1, and node 2 took its word for that."""
     cluster = Founders(rejoin=True)
-    cluster.start(1, 3, then_s=0.5)
+    cluster.start_some(1, 3, then_s=0.5)
     cluster.network.cut(links_between({3}, {1, 2}))
-    cluster.start(2, then_s=2)
+    cluster.start_some(2, then_s=2)
     cluster.kill(1)
     cluster.wipe(2)
     cluster.network.heal()
-    cluster.start(2, then_s=30)
+    cluster.start_some(2, then_s=30)
     assert not cluster.has_leader
-    cluster.start(1, then_s=3)
+    cluster.start_some(1, then_s=3)
     assert cluster.has_leader
 
 
 def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
     """It stayed with the first member that had data, and no leader was elected ever."""
     cluster = Founders()
-    cluster.start(1, 2, then_s=10)
+    cluster.start_some(1, 2, then_s=10)
     first = cluster.kill_first_leader()
-    cluster.start(3, then_s=10)
+    cluster.start_some(3, then_s=10)
     second = cluster.kill_first_leader()
     cluster.wait(6)
-    cluster.start(first, then_s=3)
+    cluster.start_some(first, then_s=3)
     cluster.start(second, then_s=5)
     assert cluster.has_leader
 

@@ -3,21 +3,23 @@
 import random
 
 import pytest
-from tests.simulation.cluster import SECOND, Cluster
+from tests.simulation.cluster import SECOND
 
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.testing.simulator.checks.configurations import CommittedConfigurations
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.errors import InvariantError
 from quorate.testing.simulator.faults.tolerance import Tolerance
 from quorate.testing.simulator.workloads.operator import Operator
 
 
-class OperatedCluster(Cluster):
+class OperatedCluster(SimulatedCluster):
     """Three servers that exchange hellos, and an operator that is not started."""
 
     def __init__(self):
         super().__init__(handshakes=True)
-        running = list(self.servers.values())
+        self.start()
+        running = self.in_use
         self.operator = Operator(
             self.servers,
             running,

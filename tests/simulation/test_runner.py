@@ -5,7 +5,7 @@ from collections import deque
 import msgspec
 import pytest
 from tests.faults import raft_plants, storage_plants
-from tests.simulation.cluster import Cluster
+from tests.simulation.cluster import started
 
 from quorate.node.gateway import Gateway
 from quorate.raft.configuration import NodeId
@@ -191,7 +191,7 @@ def test_objects_of_a_node_are_counted():
 
 
 def test_unnoticed_damage_is_a_failure():
-    server = Cluster().followers[1]  # where the drawn byte is one that this bug overlooks
+    server = started().followers[1]  # where the drawn byte is one that this bug overlooks
     with pytest.MonkeyPatch.context() as patches:
         storage_plants.corruption_called_torn_tail(patches)
         with pytest.raises(InvariantError, match="has not noticed that its log is damaged"):
@@ -199,7 +199,7 @@ def test_unnoticed_damage_is_a_failure():
 
 
 def test_noticed_damage_costs_the_disk():
-    server = Cluster().followers[0]
+    server = started().followers[0]
     before = server.disk.data_id
     assert server.damage_log()
     assert server.disk.data_id != before

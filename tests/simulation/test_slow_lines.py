@@ -7,10 +7,11 @@ Heartbeats waited behind a value, followers stood for election, and each new lea
 import itertools
 
 import pytest
-from tests.simulation.cluster import SECOND, Cluster, address, settings
+from tests.simulation.cluster import SECOND, settings, started
 
 from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines import slow_line
 from quorate.testing.simulator.workloads.clients import LargeValuesClient
 
@@ -24,7 +25,7 @@ def count_leaders_and_copies(monkeypatch, nodes, mbit_per_s):
     Returns:
         The number of leaders, and how often a value was sent to one follower at most.
     """
-    cluster = Cluster(nodes, settings=settings(segment_size=4 * MEGABYTE))
+    cluster = started(nodes, settings=settings(segment_size=4 * MEGABYTE))
     copies = {}
     send = cluster.network.send
 
@@ -39,7 +40,7 @@ def count_leaders_and_copies(monkeypatch, nodes, mbit_per_s):
     links = list(itertools.permutations(cluster.servers, 2))
     cluster.network.limit_speed(links, mbit_per_s * MBIT)
     client = LargeValuesClient(
-        servers=[address(cluster.leader.id)],
+        servers=[address_of(cluster.leader.id)],
         dial=cluster.dial,
         scheduler=cluster.scheduler,
         rng=cluster.rng,

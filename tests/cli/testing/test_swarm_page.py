@@ -8,6 +8,7 @@ import pytest
 from tests.faults import raft_plants
 from tests.support import browser as browsers
 
+from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.errors import InvariantError
 from quorate.testing.simulator.recorder import Recorder
 from quorate.testing.simulator.recording import (
@@ -19,7 +20,7 @@ from quorate.testing.simulator.recording import (
     ServerState,
 )
 from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.world import SECOND_US, World
+from quorate.testing.simulator.world import World
 from quorate.testing.swarm.page import render
 
 EMPTY = Recording(

@@ -105,7 +105,7 @@ def random_faults(cluster, rng):
             return False
         for _ in range(rng.randrange(7)):  # the request gets a part of its way
             cluster.collect()
-            packets, cluster.network = cluster.network, []
+            packets = cluster.network.take()
             for packet in packets:
                 cluster.hand_over(packet)
         if cluster.down or cluster.cut:

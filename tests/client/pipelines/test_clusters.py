@@ -17,7 +17,7 @@ from quorate.protocol.predecessor import Predecessor
 ADDRESSES = ("client:1", "other:1", "client:2", "client:3")
 OWN = Origin(identity="own")
 UNRELATED = Origin(identity="unrelated")
-SUCCESSOR = Origin(identity="successor", predecessors=(Predecessor("cluster", "own"),))
+SUCCESSOR = Origin(identity="successor", predecessors=(Predecessor("simulated", "own"),))
 
 
 def set_origin(cluster, origin):

@@ -124,7 +124,7 @@ def test_client_that_stalls_right_after_begin(cluster):
 def test_snapshot_that_began_earlier_is_not_enough(cluster):
     server = cluster.leader
     client = server.connect()
-    server.disk.snapshots_are_stalled = True
+    server.snapshots_are_stalled = True
     call(cluster, client, "QUORATE.SNAPSHOT")
     write(cluster, "SET", "k", "later")
     assert call(cluster, client, *BEGIN) == b"OK"
@@ -132,7 +132,7 @@ def test_snapshot_that_began_earlier_is_not_enough(cluster):
     for _ in range(12):  # two minutes
         assert call(cluster, client, *PROGRESS)[0] == b"taking"
         cluster.run(10 * SECOND)
-    server.disk.snapshots_are_stalled = False
+    server.snapshots_are_stalled = False
     assert values_in(fetch(cluster, client, wait_until_ready(cluster, client)), "k") == [b"later"]
 
 
@@ -157,13 +157,13 @@ def test_slow_disk_delays_only_the_backup(cluster):
     server = cluster.leader
     client = server.connect()
     size = prepare(cluster, client)
-    server.disk.snapshots_are_stalled = True
+    server.snapshots_are_stalled = True
     send_reads(client, size)
     cluster.run(10 * SECOND)
     pieces = client.take_replies()
     assert len(pieces) == PIECES_AT_A_TIME
     write(cluster, "SET", "k", "v")
-    server.disk.snapshots_are_stalled = False
+    server.snapshots_are_stalled = False
     cluster.settle()
     assert values_in(b"".join(pieces + client.take_replies()), "a") == [LARGE]
 
@@ -194,12 +194,12 @@ def test_next_backup_waits_until_the_client(cluster, end):
         assert "has no backup" in str(call(cluster, first, *READ))
     else:
         if end == "disconnects while held":
-            server.disk.snapshots_are_stalled = True
+            server.snapshots_are_stalled = True
             send_reads(first, size)
             cluster.settle()
         first.close()
         assert call(cluster, second, *BEGIN) == b"OK"  # before the old result arrives
-        server.disk.snapshots_are_stalled = False
+        server.snapshots_are_stalled = False
     assert values_in(fetch(cluster, second, prepare(cluster, second)), "b") == [LARGE]
 
 

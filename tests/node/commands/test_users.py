@@ -253,10 +253,10 @@ def test_a_damaged_copy_of_the_users_is_made_anew(secure):
     node = secure.followers[0]
     node.disk.files.open("users").write_at(10, b"damage")
     restart(secure, node)
-    assert "users is damaged" in node.disk.store.warnings[0]
+    assert "users is damaged" in node.store.warnings[0]
     secure.run(SECOND)
     restart(secure, node)
-    assert b"app" in node.disk.store.users.by_name
+    assert b"app" in node.store.users.by_name
 
 
 def test_a_lost_password_is_reset_once(secure, admin):

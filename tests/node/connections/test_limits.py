@@ -376,7 +376,7 @@ def test_heavy_reader_leaves_room_for_others(
     for _ in range(100):
         cluster.collect()
         replies += len(insatiable.take_replies())
-        packets, cluster.network = cluster.network, []
+        packets = cluster.network.take()
         for packet in packets:
             cluster.hand_over(packet)
         if modest.take():
@@ -741,7 +741,7 @@ def test_pending_bytes_are_released(seed):
         cluster.loses = is_request
         client = server.connect()
         for server_disk in cluster.up:
-            server_disk.disk.is_stalled = True
+            server_disk.writes_are_stalled = True
         for _ in range(16):
             client.send("SET", "k", "v" * 700)
         cluster.settle()

@@ -29,7 +29,7 @@ def test_mixed_pipeline_gets_its_time(place, nodes):
     cluster.settle()
     (session,) = client.take_replies()
     for server in cluster.up:
-        server.disk.is_stalled = True
+        server.writes_are_stalled = True
     for seq in range(1, 31):
         client.send("APPEND", "k", "x")
         client.send("STRLEN", "k")
@@ -71,7 +71,7 @@ def test_alternating_pipeline_needs_few_syncs(cluster):
         client.send("GET", "k")
         client.take()
         for other in cluster.up:
-            other.disk.is_stalled = True
+            other.writes_are_stalled = True
         replies = []
         syncs = 0
         while len(replies) < 801:
@@ -92,7 +92,7 @@ def test_waiting_replies_are_bounded():
     cluster.settle()
     client.take()
     for server in cluster.up:
-        server.disk.is_stalled = True
+        server.writes_are_stalled = True
     client.send("PING")
     for _ in range(20):
         client.send("APPEND", "k", "x")
@@ -115,7 +115,7 @@ def test_old_values_in_replies_are_bounded(is_once):
     cluster.settle()
     session, _ = client.take_replies()
     for server in cluster.up:
-        server.disk.is_stalled = True
+        server.writes_are_stalled = True
     for number in range(20):
         once = ("ONCE", session, number + 1, 0) if is_once else ()
         client.send(*once, "SET", number, "y", "get")

@@ -71,7 +71,7 @@ def test_new_cluster_does_not_wait_for_a_member():
     cluster.crash(cluster[3])
     use_levels(cluster, LEVELS)
     for node in (1, 2):
-        cluster[node].start()
+        cluster.reboot(cluster[node])
     cluster.run_until_led()
     cluster.run(SECOND)
     assert levels(cluster) == {LATEST}
@@ -81,7 +81,7 @@ def test_new_cluster_keeps_out_no_member_that_is_connected():
     cluster = Cluster(levels=LEVEL_1)
     use_levels(cluster, LEVELS)
     for node in (1, 2):
-        cluster[node].start()
+        cluster.reboot(cluster[node])
     leader = cluster.run_until_led()
     cluster.run(SECOND)
     assert leader.me != 3
@@ -224,7 +224,7 @@ def test_nothing_to_raise():
     cluster.run_until_led()
     cluster.run(SECOND)
     for server in list(cluster.up):  # now no two clocks agree
-        cluster.clock_errors_ms[server.me] = server.me * 60_000
+        server.clock.unix_error_ms = server.me * 60_000
         restart(cluster, server)
     reply = ask(cluster, cluster.leader.connect(), "QUORATE.LEVEL", "RAISE")
     assert reply == b"The cluster has the latest level"
@@ -267,12 +267,12 @@ def test_member_that_is_behind(cluster):
 def test_wrong_clocks(cluster):
     """Nodes compare their clocks when they connect, so a restart is needed after the correction."""
     use_levels(cluster, PREVIEW_LEVELS)
-    cluster.clock_errors_ms.update({1: 10_000, 2: -10_000})
+    cluster.set_clock_errors({1: 10_000, 2: -10_000})
     for server in list(cluster.up):
         restart(cluster, server)
     reply = ask(cluster, cluster.leader.connect(), "QUORATE.LEVEL", "RAISE")
     assert "set them first, and restart the nodes that had a wrong one" in str(reply)
-    cluster.clock_errors_ms.clear()
+    cluster.set_clock_errors({})
     for node in (1, 2):
         restart(cluster, cluster[node])
     assert ask(cluster, cluster.leader.connect(), "QUORATE.LEVEL", "RAISE") == b"OK"
@@ -340,7 +340,7 @@ def test_new_cluster_with_a_member_that_lacks_the_draft_stays_without_it(third):
     cluster = Cluster(levels=third)
     use_levels(cluster, LEVELS)
     for node in (1, 2):
-        cluster[node].start()
+        cluster.reboot(cluster[node])
     cluster.run_until_led()
     cluster.run(SECOND)
     assert levels(cluster) == {RELEASED}

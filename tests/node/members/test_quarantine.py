@@ -203,11 +203,12 @@ def test_it_sends_no_snapshot_even_if_the_cluster_has_to_wait():
     leader = cluster.run_until_led()
     server, other = cluster.followers
     quarantine(server)
+    last_index = other.node.raft.last_index
     cluster.crash(other)
     for _ in range(20):
         ask(cluster, leader, "APPEND", "k", "x" * 1000)
         cluster.run(SECOND // 10)
-    assert server.node.raft.log_start.index > other.node.raft.last_index
+    assert server.node.raft.log_start.index > last_index
     senders = set()
 
     def note(packet):

@@ -24,13 +24,13 @@ def read_clocks(cluster):
     for asking in cluster.up:
         for asked in cluster.up:
             date_ms = asked.node.level.dates.date_as_leader(cluster.now) or 0
-            answer = ClockAnswer(cluster.now, asked.date_ms, date_ms)
+            answer = ClockAnswer(cluster.now, asked.clock.unix_ms, date_ms)
             asking.node.level.dates.answered(asked.me, answer, cluster.now)
 
 
 def set_clocks(cluster, *errors_ms):
     for node, error_ms in enumerate(errors_ms, start=1):
-        cluster.clock_errors_ms[node] = error_ms
+        cluster[node].clock.unix_error_ms = error_ms
     read_clocks(cluster)
 
 
@@ -73,11 +73,13 @@ def test_of_two_clocks_the_one_that_differs_from_the_date_is_reported():
 
 def test_late_answer_says_nothing_about_a_clock(cluster):
     dates = cluster[1].node.level.dates
-    answers = {server.me: ClockAnswer(cluster.now, server.date_ms, 0) for server in cluster.up}
+    answers = {
+        server.me: ClockAnswer(cluster.now, server.clock.unix_ms, 0) for server in cluster.up
+    }
     cluster.run(8 * SECOND)
     for node, answer in answers.items():
         dates.answered(node, answer, cluster.now)
-    assert dates.majority_date(cluster.now) == cluster[1].date_ms
+    assert dates.majority_date(cluster.now) == cluster[1].clock.unix_ms
 
 
 @pytest.mark.parametrize("size", [1, 3])
@@ -96,7 +98,9 @@ def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
     assert not found(cluster)
     power_failure(cluster, HOUR)
     assert ask(cluster, "TTL", "k") == pytest.approx(3600, abs=5)
-    assert ask(cluster, "EXPIRETIME", "k") == pytest.approx(cluster[1].date_ms / 1000 + 3600, abs=5)
+    assert ask(cluster, "EXPIRETIME", "k") == pytest.approx(
+        cluster[1].clock.unix_ms / 1000 + 3600, abs=5
+    )
 
 
 def test_finding_outlasts_an_election(cluster):
@@ -125,7 +129,7 @@ def test_date_that_fell_behind_in_a_suspension_is_advanced(level):
     cluster.run(SECOND)
     ask(cluster, "SET", "short", "v", "EX", 7200)
     set_clocks(cluster, DAY_MS, DAY_MS, DAY_MS)
-    ask(cluster, "SET", "dated", "v", "PXAT", cluster[1].date_ms + DAY_MS)
+    ask(cluster, "SET", "dated", "v", "PXAT", cluster[1].clock.unix_ms + DAY_MS)
     assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"OK"
     assert ask(cluster, "QUORATE.DATE", "ADVANCE", DAY_MS) == b"The date agrees with the clocks"
     assert ask(cluster, "GET", "short") is None
@@ -142,7 +146,7 @@ def test_follower_that_was_suspended_raises_no_alarm(cluster):
     def answer(server, asked_at, later_ms):
         date_ms = server.node.level.dates.date_as_leader(cluster.now)
         told_ms = 0 if date_ms is None else date_ms + later_ms
-        clock_answer = ClockAnswer(asked_at, server.date_ms + later_ms, told_ms)
+        clock_answer = ClockAnswer(asked_at, server.clock.unix_ms + later_ms, told_ms)
         dates.answered(server.me, clock_answer, cluster.now)
         assert not found(cluster)
 
@@ -167,10 +171,10 @@ def test_finding_ends_on_followers_with_the_correction(cluster):
 def test_followers_know_the_date_if_the_leader_does_not_tell_it(cluster):
     """A leader of an earlier release is not asked for its clock."""
     cluster.features = ()
-    cluster.clock_errors_ms.update(dict.fromkeys((1, 2, 3), DAY_MS))
+    cluster.set_clock_errors(dict.fromkeys((1, 2, 3), DAY_MS))
     power_failure(cluster, HOUR)
     assert not found(cluster)
-    cluster.clock_errors_ms.clear()
+    cluster.set_clock_errors({})
     power_failure(cluster, HOUR)
     assert found(cluster) == {"date-differs": [1, 2, 3]}
 

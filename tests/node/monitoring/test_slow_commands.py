@@ -143,7 +143,7 @@ def test_latency_keeps_the_longest_event_of_each_second(cluster, call):
 
 def test_slow_disk_is_an_event(cluster, client, call):
     call("CONFIG SET latency-monitor-threshold 20")
-    client.server.disk.is_stalled = True
+    client.server.writes_are_stalled = True
     call("SET k v")
     cluster.run(150_000)
     cluster.heal()

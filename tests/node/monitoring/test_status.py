@@ -101,7 +101,7 @@ def test_the_status_of_each_node(cluster):
             "last_index": 8,
             "last_term": 1,
             "durable_index": 8,
-            "raft_state_bytes": server.disk.size,
+            "raft_state_bytes": server.store.raft_state_bytes,
             "snapshot_index": 0,
             "snapshot_bytes": 0,
             "snapshot_age_ms": None,
@@ -139,7 +139,7 @@ def test_the_status_of_each_node(cluster):
             ],
             "client_address": f"client:{server.me}",
             "peer_address": f"peer:{server.me}",
-            "cluster_id": "cluster",
+            "cluster_id": "simulated",
             "cluster_identity": "",
             "predecessors": [],
             "data_id": "",
@@ -159,8 +159,8 @@ def test_the_status_of_each_node(cluster):
             "data_bytes": 124,
             "max_memory": 0,
             "is_replaying": False,
-            "date_ms": pytest.approx(server.date_ms, abs=1),
-            "clocks": [{"id": node, "clock_ms": server.date_ms} for node in (1, 2, 3)],
+            "date_ms": pytest.approx(server.clock.unix_ms, abs=1),
+            "clocks": [{"id": node, "clock_ms": server.clock.unix_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",
             "abstains": False,
@@ -229,7 +229,7 @@ def test_a_candidate_says_so(cluster):
 def test_disk_contents_are_known_at_start(cluster):
     server = cluster.followers[0]
     size = server.node.status().raft_state_bytes
-    assert size == server.disk.size > 0
+    assert size == server.store.raft_state_bytes > 0
     cluster.crash(server)
     cluster.restart(server)
     assert server.node.status().raft_state_bytes == size
@@ -290,7 +290,7 @@ def test_info_matches_status(cluster, words):
             "raft_leader": str(cluster.leader.me),
             "raft_commit_index": "6",
             "raft_last_applied": "6",
-            "raft_state_bytes": str(server.disk.size),
+            "raft_state_bytes": str(server.store.raft_state_bytes),
         },
         "Keyspace": {"db0": "keys=2,expires=0,avg_ttl=0"},
     }

@@ -69,7 +69,7 @@ def test_leader_gets_no_requests(refusing):
     asked = [server for server in refusing.followers for _ in all_sent(server)]
     refusing.collect()
     assert asked
-    assert not refusing.network
+    assert not refusing.network.packets
 
 
 def test_whole_pipeline_is_refused(refusing):

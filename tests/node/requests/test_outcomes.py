@@ -177,7 +177,7 @@ def test_write_moves_to_new_leader(
 
 def test_stalled_disks_are_no_majority(cluster):
     for server in cluster.up:
-        server.disk.is_stalled = True
+        server.writes_are_stalled = True
     client = cluster.leader.connect()
     client.send("SET", "k", "v")
     cluster.run(TIMEOUT)
@@ -217,7 +217,7 @@ def test_abandoned_write_never_follows_later_one(cluster):
     assert client.take() == b"+OK\r\n"
     # 3. Now all copies of the first write arrive.
     assert held
-    cluster.network += held
+    cluster.network.packets += held
     cluster.run(SECOND)
     assert value_of(cluster, "k") == b"second"
 
@@ -412,7 +412,7 @@ def test_restart_ends_earlier_session(cluster):
     cluster.settle()
     assert client.take() == b":6\r\n"
     # 3. Only then does the write from before the crash arrive.
-    cluster.network.append(packet)
+    cluster.network.packets.append(packet)
     cluster.run(SECOND)
     assert value_of(cluster, "k") == b"second"
 

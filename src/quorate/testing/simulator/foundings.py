@@ -14,14 +14,13 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
-from quorate.raft.configuration import Member, NodeId
+from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.one_history import OneHistory
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.draws import draw_network_faults, draw_server_settings
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.clock import Clock
-from quorate.testing.simulator.machines.network import Link, Network, links_between
-from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
-from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.network import Link, links_between
+from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.settings import PERFECT
 
@@ -50,37 +49,35 @@ class FoundingWorld:
 
     def __init__(self, seed: int) -> None:
         self._rng = rng = random.Random(f"founding {seed}")
-        self._scheduler = scheduler = Scheduler()
-        self._network = Network(
-            scheduler, self._fork(), draw_network_faults(rng), Trace(scheduler), None
-        )
+        network_rng, faults = self._fork(), draw_network_faults(rng)
         settings = draw_server_settings(rng, RunOptions(seed=seed))
-        members = tuple(
-            Member(id=NodeId(number), client_address=f"server:{number}")
-            for number in range(1, rng.choice(_SIZES) + 1)
-        )
-        by_id: dict[NodeId, SimulatedServer] = {}
+        size = rng.choice(_SIZES)
         rejoining_share, patience_us = rng.choice((0.0, 0.5, 1.0, 1.0)), rng.choice(_PATIENCES_US)
-        for member in members:
-            server = by_id[member.id] = SimulatedServer(
-                member,
-                members,
-                scheduler=scheduler,
-                network=self._network,
-                clock=Clock(scheduler, start=rng.randrange(10**9), rate_permille=1000),
-                rng=self._fork(),
-                settings=settings,
-                peer=by_id.__getitem__,
-                handshakes=True,
-            )
-            server.patience_us = None if rng.random() < rejoining_share else patience_us
-        self._servers = list(by_id.values())
+        patiences: dict[NodeId, int | None] = {}
+
+        def draw_hardware(node: NodeId) -> Hardware:
+            hardware = Hardware(clock_start_us=rng.randrange(10**9), rng=self._fork())
+            patiences[node] = None if rng.random() < rejoining_share else patience_us
+            return hardware
+
+        cluster = SimulatedCluster(
+            size,
+            rng=network_rng,
+            settings=settings,
+            network=faults,
+            handshakes=True,
+            draw_hardware=draw_hardware,
+        )
+        self._scheduler, self._network = cluster.scheduler, cluster.network
+        self._servers = cluster.in_use
+        for server in self._servers:
+            server.patience_us = patiences[server.id]
         self._history = OneHistory(self._servers)
-        self._losses_left = rng.choice((0, 1, 1, 1, 2, len(members), 2 * len(members)))
+        self._losses_left = rng.choice((0, 1, 1, 1, 2, size, 2 * size))
         self._ambush_share = rng.choice((0.0, 0.2, 0.5))
         self._longest_pause_us = rng.choice((300_000, 1_000_000, 2_000_000))
         self._longest_outage_us = rng.choice((300_000, 2_000_000, _FAULTS_US))
-        left_out = rng.choice((0, 0, (len(members) - 1) // 2))
+        left_out = rng.choice((0, 0, (size - 1) // 2))
         self._left_out = rng.sample(self._servers, left_out)
         self._cuts_at_first_answer = rng.random() < 0.5
         self._stages: dict[NodeId, tuple[object, ...]] = {}

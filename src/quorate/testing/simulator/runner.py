@@ -8,11 +8,12 @@ from pathlib import Path
 
 import msgspec
 
+from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.rare_events import count_rare_events
 from quorate.testing.simulator.recorder import Recorder
 from quorate.testing.simulator.recording import Recording
 from quorate.testing.simulator.run import Report, RunOptions
-from quorate.testing.simulator.world import SECOND_US, World
+from quorate.testing.simulator.world import World
 
 
 class RunFailure(msgspec.Struct, frozen=True, kw_only=True):

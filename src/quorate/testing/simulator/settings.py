@@ -48,6 +48,10 @@ class ServerSettings(msgspec.Struct, frozen=True, kw_only=True):
     turn_us: int = 20
 
 
+HEALTHY = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=65_536)
+"""The settings of production, and a fast disk."""
+
+
 class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     """How a simulated client behaves.
 

@@ -13,7 +13,7 @@ from quorate.cli.common.progress import progress
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.runner import RunResult, record, shrink, simulate
-from quorate.testing.simulator.world import is_client_name
+from quorate.testing.simulator.workloads.mix import is_client_name
 from quorate.testing.swarm.page import render
 from quorate.testing.swarm.report import print_failure, print_smallest, print_summary, print_verdict
 from quorate.testing.workers import run_on_all_cores

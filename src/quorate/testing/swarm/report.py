@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 import click
 
 from quorate.compilation import IS_COMPILED
+from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.rare_events import RARE_EVENTS
 from quorate.testing.simulator.run import Report
 from quorate.testing.simulator.runner import RunResult
-from quorate.testing.simulator.world import SECOND_US
 
 _MEASURES: tuple[tuple[str, Callable[[Report], int]], ...] = (
     ("operations acknowledged", lambda report: report.acknowledged + report.reads),

@@ -1,9 +1,9 @@
 """The course's key/value server: a whole production node, driven by remote procedure calls.
 
-Gateway, replica, Raft core and store are those of production; only the driver belongs to the lab.
-Servers call each other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP
-command, and the reply has the bytes of the node's reply. Each such call has its own connection to
-the node.
+Gateway, replica, Raft core and store are those of production, and the driver is the simulator's.
+The lab adds its network, its persister, and the time that each step takes. Servers call each
+other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP command, and the
+reply has the bytes of the node's reply. Each such call has its own connection to the node.
 """
 
 import random
@@ -18,16 +18,16 @@ from quorate.node.settings import NodeSettings
 from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import Forward, PeerMessage
-from quorate.raft.ready import LogWrite
 from quorate.raft.settings import SPARE_DELAY_US, Settings
-from quorate.replica.ready import ReplicaReady
 from quorate.replica.settings import NEVER, SessionLimits, SnapshotSettings
-from quorate.storage.snapshots import read_chunk, write_chunk
 from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.disk_jobs import SendChunk
+from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 PLAIN_CLIENT_SETTINGS = Settings(
@@ -52,9 +52,25 @@ WHOLE_LOG_SEGMENT_SIZE = 64 * 1024
 OTHER_SAVED_BYTES = 350
 """Approximate saved bytes besides live entries: the node's identity and the segments' headers."""
 
-_DATE_MS = 1_700_000_000_000
-"""What every clock shows at time 0."""
 _CALL_ENDED = b""
+
+
+class _CallSocket:
+    """The connection of one call, which ends with its reply."""
+
+    def __init__(self, driver: MemoryDriver) -> None:
+        self.reply: Future[bytes] = Future()
+        self.connection = driver.open_connection(self)
+        self._driver = driver
+
+    def send_to_client(self, data: bytes) -> None:
+        self._driver.close_connection(self.connection)
+        self.reply.set(data)
+
+    def close(self) -> None:
+        self.send_to_client(_CALL_ENDED)
+
+    close_when_sent = close
 
 
 class KvServer:
@@ -89,25 +105,24 @@ class KvServer:
         self._tasks = tasks
         self._scheduler = tasks.scheduler
         self._costs = costs
-        self._replies: dict[int, Future[bytes]] = {}
         self._turn_is_due = False
         self._commands_since_turn = 0
         self._commands_since_write = 0
-        self._is_writing = False
-        self._timer = 0
         self._is_dead = False
         keeps_whole_log = settings.snapshots.max_raft_state == NEVER
         segment_size = WHOLE_LOG_SEGMENT_SIZE if keeps_whole_log else SEGMENT_SIZE
-        self._store = open_store(persister, me=me, servers=len(ends), segment_size=segment_size)
+        clock = Clock(tasks.scheduler, start=tasks.now)
+        store = open_store(persister, me=me, servers=len(ends), segment_size=segment_size)
         self.node = Node(
-            self._store.identity,
-            durable=self._store.take_durable_state(),
+            store.identity,
+            durable=store.take_durable_state(),
             rng=rng,
             now=tasks.now,
             settings=settings,
-            raft_state_bytes=self._store.raft_state_bytes,
-            info=NodeInfo(started_ms=_DATE_MS + tasks.now // 1000),
+            raft_state_bytes=store.raft_state_bytes,
+            info=NodeInfo(started_ms=clock.unix_ms),
         )
+        self._driver = MemoryDriver(self.node, store, clock, self.peers.send)
         self._schedule_turn()
 
     # ------------------------------------------------------------------ the course's interface
@@ -119,23 +134,20 @@ class KvServer:
         """Stops the server. What it has not saved is lost."""
         self._is_dead = True
         self.peers.close()
-        replies, self._replies = self._replies, {}
-        for reply in replies.values():
-            reply.set(_CALL_ENDED)
+        for socket in list(self._driver.sockets.values()):
+            socket.close()
 
     async def handle(self, _method: str, arguments: bytes) -> bytes:
         """Executes a RESP command (`KVServer.Call`). The reply is empty if the server is killed."""
         if self._is_dead:
             return _CALL_ENDED
-        connection = self.node.gateway.open_connection()
-        reply: Future[bytes] = Future()
-        self._replies[connection] = reply
-        self.node.gateway.client_data(connection, arguments, self._tasks.now)
+        call = _CallSocket(self._driver)
+        self.node.gateway.client_data(call.connection, arguments, self._tasks.now)
         self._commands_since_turn += 1
         self._schedule_turn()
-        return await reply
+        return await call.reply
 
-    # ------------------------------------------------------------------ the driver
+    # ------------------------------------------------------------------ when the driver runs
 
     def _receive(self, sender: NodeId, message: PeerMessage) -> None:
         if isinstance(message, Forward):
@@ -160,77 +172,47 @@ class KvServer:
         self._scheduler.after(commands * self._costs.command_us, self._turn)
 
     def _turn(self) -> None:
-        """Does what the node asks for, unless a write is under way."""
+        """Runs a turn, unless a write is under way."""
         self._turn_is_due = False
-        if self._is_dead or self._is_writing:
+        driver = self._driver
+        if self._is_dead or driver.write is not None:
             return
-        now = self._tasks.now
-        while (urgent := self.node.replica.take_urgent(now)) is not None:
-            self._carry_out(urgent)
-            if self._is_writing:
+        while driver.run_urgent():
+            if self._use_disk():
                 return
-        ready = self.node.take_ready(now)
-        self._carry_out(ready.replica, ready.clients.replies)
-        self._set_timer()
+        driver.run_turn()
+        self._use_disk()
+        if driver.advance_alarm():
+            self._scheduler.at(driver.alarm, partial(self._wake, driver.alarm))
 
-    def _carry_out(self, ready: ReplicaReady, replies: Sequence[tuple[int, bytes]] = ()) -> None:
-        for envelope in ready.messages:
-            self.peers.send(envelope)
-        for to_send in ready.chunks_to_send:
-            if (piece := read_chunk(self._store.snapshots, to_send)) is not None:
-                self.peers.send(piece)
-        for connection, data in replies:
-            self.node.gateway.close_connection(connection, self._tasks.now)
-            self._replies.pop(connection).set(data)
-        self._work_on_snapshots(ready)
-        if ready.write is not None:
-            self._write(ready.write)
+    def _use_disk(self) -> bool:
+        """Does all jobs, in no time, and begins the write; returns whether that is under way."""
+        driver = self._driver
+        while driver.jobs:
+            if not isinstance(driver.jobs[0], SendChunk):
+                self._schedule_turn()
+            driver.run_job()
+            driver.report_job()
+        if driver.write is not None:
+            commands, self._commands_since_write = self._commands_since_write, 0
+            times = commands if self.node.raft.is_leader else 1
+            if cost := self._costs.write_us_at(driver.store.raft_state_bytes, times=times):
+                self._scheduler.after(cost, self._complete_write)
+            else:
+                self._complete_write()
+        return driver.write is not None
 
-    def _work_on_snapshots(self, ready: ReplicaReady) -> None:
-        """Restores, receives and takes snapshots; all of it takes no virtual time."""
-        files, now = self._store.snapshots, self._tasks.now
-        if ready.restore_from is not None:
-            for section in files.sections():
-                self.node.replica.restore(section, now)
-        for received in ready.received_chunks:
-            self.node.replica.chunk_written(received, write_chunk(files, received), now)
-        if ready.snapshot_part is not None:
-            self.node.replica.snapshot_written(files.write(ready.snapshot_part), now)
-        if ready.restore_from or ready.received_chunks or ready.snapshot_part:
-            self._schedule_turn()
-
-    def _write(self, write: LogWrite) -> None:
-        commands, self._commands_since_write = self._commands_since_write, 0
-        times = commands if self.node.raft.is_leader else 1
-        cost = self._costs.write_us_at(self._store.raft_state_bytes, times=times)
-        if cost:
-            self._is_writing = True
-            self._scheduler.after(cost, partial(self._written, write))
-        else:
-            self._written(write)
-
-    def _written(self, write: LogWrite) -> None:
+    def _complete_write(self) -> None:
         if self._is_dead:
             return
-        self._is_writing = False
-        self._store.append(write)
-        self._store.sync()
-        if self._store.has_dead_segments:
-            self._store.remove_dead_segments()
-        size = self._store.raft_state_bytes
-        self.node.replica.persisted(write.number, self._tasks.now, raft_state_bytes=size)
+        self._driver.append()
+        self._driver.sync()
+        if self._driver.store.has_dead_segments:
+            self._driver.store.remove_dead_segments()
         self._schedule_turn()
 
-    def _set_timer(self) -> None:
-        due = self.node.deadline(self._tasks.now)
-        if due is not None and (not self._timer or due < self._timer):
-            self._timer = max(due, self._tasks.now)
-            self._scheduler.at(self._timer, partial(self._wake, self._timer))
-
-    def _wake(self, due: int) -> None:
-        if self._timer == due and not self._is_dead:
-            self._timer = 0
-            self.node.replica.wake(self._tasks.now)
+    def _wake(self, alarm: int) -> None:
+        if not self._is_dead and self._driver.wake(alarm):
             self._schedule_turn()
 
 

@@ -17,8 +17,9 @@ from quorate.protocol.levels import Since
 from quorate.raft.entry import EntryKind
 from quorate.replica.replica import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.errors import HistoryError, InvariantError
+from quorate.testing.simulator.machines.clock import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.server import FIRST_DATE_MS, SimulatedServer
+from quorate.testing.simulator.machines.server import SimulatedServer
 
 _INACCURACY_MS = 100
 """A time to live is right within this, through any number of elections."""
@@ -76,7 +77,7 @@ class Dates:
 
     @property
     def _true_ms(self) -> int:
-        return FIRST_DATE_MS + self._scheduler.now // 1000
+        return FIRST_UNIX_MS + self._scheduler.now // 1000
 
     @property
     def now(self) -> Moment:

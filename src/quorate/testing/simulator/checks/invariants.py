@@ -19,8 +19,8 @@ from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
 from quorate.testing.simulator.checks.configurations import CommittedConfigurations
 from quorate.testing.simulator.errors import InvariantError
+from quorate.testing.simulator.machines.checked_driver import AppliedState
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.snapshot_jobs import AppliedState
 
 _SAMPLED = 32
 """After each entry whose index is a multiple of this, the states of servers are compared."""

@@ -68,7 +68,7 @@ class Upgrade:
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         dates.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:
-            server.date_error_ms = rng.randint(-spread_ms, spread_ms)
+            server.clock.unix_error_ms = rng.randint(-spread_ms, spread_ms)
             server.levels = UNANNOUNCED_LEVELS if server in behind else PREVIEW_LEVELS
             if server in behind:
                 scheduler.at(rng.randrange(1, until), partial(self._upgrade, server))
@@ -91,7 +91,7 @@ class Upgrade:
         for server in self._running:
             dates = None if server.node is None else server.node.level.dates
             if dates is not None and (date_ms := dates.date_as_leader(server.clock.now)):
-                by_ms = server.date_ms - date_ms
+                by_ms = server.clock.unix_ms - date_ms
                 return by_ms if abs(by_ms) > AGREEMENT_MS else 0
         return None
 
@@ -126,11 +126,11 @@ class Upgrade:
     def _set_clocks_back(self) -> None:
         """Sets all clocks back, and lets the nodes read them as `server.clock_exchange` does."""
         for server in self._running:
-            server.date_error_ms = -self._set_back_ms
+            server.clock.unix_error_ms = -self._set_back_ms
         for server in self._running:
             if server.node is not None:
                 for other in self._running:
-                    server.node.level.dates.read(other.id, other.date_ms, server.clock.now)
+                    server.node.level.dates.read(other.id, other.clock.unix_ms, server.clock.now)
                 server.node.level.dates.compare(server.clock.now)
         self._dates.liars = len(self._running)  # until the correction, outages are not made up for
 
@@ -152,7 +152,7 @@ class Upgrade:
     def _let_clocks_lie(self) -> None:
         errors = self._rng.sample([*range(-1_000, 0), *range(1, 1_000)], len(self._liars))
         for server, error in zip(self._liars, errors, strict=True):
-            server.date_error_ms = error * _LIE_MS
+            server.clock.unix_error_ms = error * _LIE_MS
         self._dates.liars = len(self._liars)
 
     # ------------------------------------------------------------------ called by its stream

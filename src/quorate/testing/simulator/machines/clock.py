@@ -7,6 +7,9 @@ slow clock still believes that it leads long after the others have elected anoth
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
+FIRST_UNIX_MS = 1_700_000_000_000
+"""The true Unix time when a run begins."""
+
 _PERMILLE = 1000
 
 
@@ -17,9 +20,15 @@ class Clock:
         scheduler: virtual time.
         start: the local time now.
         rate_permille: how many local microseconds pass in 1,000 virtual ones.
+
+    Attributes:
+        unix_error_ms: how far the server's wall clock is ahead.
     """
 
-    def __init__(self, scheduler: Scheduler, *, start: int, rate_permille: int) -> None:
+    def __init__(
+        self, scheduler: Scheduler, *, start: int = 0, rate_permille: int = _PERMILLE
+    ) -> None:
+        self.unix_error_ms = 0
         self._scheduler = scheduler
         self._rate_permille = rate_permille
         self._virtual_base = scheduler.now
@@ -28,8 +37,15 @@ class Clock:
     @property
     def now(self) -> int:
         """The local time."""
-        elapsed = max(0, self._scheduler.now - self._virtual_base)
+        elapsed = self._scheduler.now - self._virtual_base
+        if elapsed <= 0:
+            return self._local_base
         return self._local_base + elapsed * self._rate_permille // _PERMILLE
+
+    @property
+    def unix_ms(self) -> int:
+        """What the server's wall clock shows."""
+        return FIRST_UNIX_MS + self._scheduler.now // 1000 + self.unix_error_ms
 
     def virtual_time(self, local: int) -> int:
         """Returns the first virtual time at which the clock shows `local`, if it does not jump."""

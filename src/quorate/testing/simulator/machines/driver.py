@@ -1,263 +1,192 @@
-"""The driver of a simulated process: feeds a node and carries out what it asks for.
+"""The driver in memory: carries out what a node asks for. It is the twin of `server.driver`.
 
-As in production, three things proceed independently: writes to the log, the care of its segments,
-and the work on snapshots (`snapshot_jobs`).
+It knows what has to be done, but not when. Its owner calls each step: after a drawn delay in the
+simulator (`timing`), after a charged time in the lab, and by hand in the tests of a node.
+
+1. `run_urgent` until it returns False, then `run_turn`. They send messages and replies at once.
+2. If they have left a `write`: `append`, then `sync`.
+3. For the first of the `jobs` that they have left: `run_job`, then `report_job`.
+
+A turn is due after each event, each `sync` and each `report_job`.
 """
 
-import random
-from collections import Counter
+from collections import deque
 from collections.abc import Callable
-from functools import partial
-from itertools import count
 from typing import Protocol
 
+from quorate.node.backup_jobs import BackupJobs
 from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
-from quorate.raft.configuration import NodeId
 from quorate.raft.ready import Envelope, LogWrite
 from quorate.replica.ready import ReplicaReady
-from quorate.replica.replicated_state import UnknownLevelError
-from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.clock import Clock
-from quorate.testing.simulator.machines.memory_disk import StoppedError
-from quorate.testing.simulator.machines.process import Process
-from quorate.testing.simulator.machines.server_disk import ServerDisk
-from quorate.testing.simulator.machines.snapshot_jobs import SnapshotJobs
-from quorate.testing.simulator.machines.stream import Stream
-
-ProcessFailure = StoppedError | StorageError | UnknownLevelError
-"""What ends a process."""
-
-_BATCHING = 0.1
-"""The chance that a turn leaves clients' commands to the next turn, to batch them."""
+from quorate.testing.simulator.machines.disk_jobs import (
+    BackUp,
+    DiskJob,
+    Restore,
+    SendChunk,
+    WriteChunk,
+    WritePart,
+)
 
 
-class DriverHost(Protocol):
-    """The server on which the process runs."""
+class ClientSocket(Protocol):
+    """The server's end of a client's connection."""
 
-    def transmit(self, envelope: Envelope) -> None:
-        """Sends a message to another server."""
+    def send_to_client(self, data: bytes) -> None:
+        """Sends replies."""
 
-    def turn_ended(self) -> None:
-        """Called after each turn of the driver."""
+    def close_when_sent(self) -> None:
+        """Ends the connection once the client has all replies."""
 
-    def process_failed(self, error: ProcessFailure) -> None:
-        """Ends the process."""
-
-    def may_send_damaged(self, node: NodeId, index: int) -> bool:
-        """Whether the snapshot of an index that a server sends may be damaged."""
+    def close(self) -> None:
+        """Ends the connection at once."""
 
 
-class SimulatedDriver:
+class MemoryDriver:
     """Drives one node, from the start of its process to the end.
 
     Args:
         node: the node.
         store: its open store.
-        host: the server.
-        process: runs all actions.
-        disk: of the server.
-        clock: of the server.
-        rng: decides everything that is random.
-        turn_us: see `ServerSettings`.
-        slice_us: how much longer a turn takes while a job is paused.
-        happened: counts events by name.
+        clock: of its server.
+        transmit: sends a message to another server.
 
     Attributes:
-        snapshots: the work on snapshots.
+        sockets: of the clients, by the id of their connection.
+        write: to the log, until it is durable.
+        jobs: on snapshots and backups, in order.
+        alarm: when `wake` has to be called, by the server's clock; 0 for never.
     """
 
     def __init__(
-        self,
-        node: Node,
-        store: Store,
-        host: DriverHost,
-        *,
-        process: Process,
-        disk: ServerDisk,
-        clock: Clock,
-        rng: random.Random,
-        turn_us: int,
-        slice_us: int,
-        happened: Counter[str],
+        self, node: Node, store: Store, clock: Clock, transmit: Callable[[Envelope], None]
     ) -> None:
-        self.snapshots = SnapshotJobs(
-            node,
-            store.snapshots,
-            self,
-            disk=disk,
-            clock=clock,
-            rng=rng,
-            happened=happened,
-            may_send_damaged=host.may_send_damaged,
-        )
-        self._node = node
-        self._store = store
-        self._host = host
-        self._process = process
-        self._disk = disk
+        self.node = node
+        self.store = store
+        self.sockets: dict[int, ClientSocket] = {}
+        self.write: LogWrite | None = None
+        self.jobs: deque[DiskJob] = deque()
+        self.alarm = 0
         self._clock = clock
-        self._rng = rng
-        self._turn_us = turn_us
-        self._slice_us = slice_us
-        self._happened = happened
-        self._turn_is_due = False
-        self._is_batching = False
-        self._cleaning_is_due = False
-        self._timer = 0
-        self._hosts = count()
-        self._streams: dict[int, Stream] = {}
-        self._connections: dict[Stream, int] = {}
+        self._transmit = transmit
+        self._backups = BackupJobs(store)
+        self._restore: Restore | None = None
 
-    # ------------------------------------------------------------------ events
+    # ------------------------------------------------------------------ clients
 
-    def feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
-        """Lets an event change the node; usually a turn follows."""
+    def open_connection(self, socket: ClientSocket, address: str = "") -> int:
+        """Accepts a client; returns the id of its connection."""
+        connection = self.node.gateway.open_connection((address, ""), self._clock.now)
+        self.sockets[connection] = socket
+        return connection
 
-        def act() -> None:
-            action(self._node)
-            if schedules_turn:
-                self.schedule_turn()
-
-        self._process.do(act)
-
-    def open_stream(self, stream: Stream) -> None:
-        # A host for each connection, so that failed logins slow down no other client.
-        connection = self._node.gateway.open_connection(
-            (f"client-{next(self._hosts)}:1", ""), self._clock.now
-        )
-        self._streams[connection] = stream
-        self._connections[stream] = connection
-        self.schedule_turn()
-
-    def stream_data(self, stream: Stream, data: bytes) -> None:
-        def feed(node: Node) -> None:
-            connection = self._connections.get(stream)
-            if connection is not None:
-                node.gateway.client_data(connection, data, self._clock.now)
-
-        self.feed(feed)
-
-    def stream_lost(self, stream: Stream) -> None:
-        def close(node: Node) -> None:
-            connection = self._connections.pop(stream, None)
-            if connection is not None:
-                del self._streams[connection]
-                node.gateway.close_connection(connection, self._clock.now)
-
-        self.feed(close)
-
-    def close_streams(self) -> None:
-        for stream in list(self._connections):
-            stream.close()
-
-    # ------------------------------------------------------------------ actions
-
-    def do_after(self, delay: int, action: Callable[[], None]) -> None:
-        """Schedules an action that uses the disk and the node; a turn follows."""
-        self._process.after(delay, partial(self.do, action))
-
-    def at_disk_after(self, delay: int, action: Callable[[], None]) -> None:
-        """Schedules an action that uses the disk alone, so that no turn has to follow."""
-        self._process.after(delay, partial(self._at_disk, action))
-
-    def do(self, action: Callable[[], None]) -> None:
-        """Runs an action that uses the disk and the node; a turn follows."""
-        self._at_disk(action)
-        if not self._process.is_over:
-            self.schedule_turn()
-
-    def _at_disk(self, action: Callable[[], None]) -> None:
-        try:
-            action()
-        except (StoppedError, StorageError, UnknownLevelError) as error:
-            self._host.process_failed(error)
+    def close_connection(self, connection: int) -> None:
+        """Frees what belongs to a connection that has ended."""
+        self.sockets.pop(connection, None)
+        self.node.gateway.close_connection(connection, self._clock.now)
 
     # ------------------------------------------------------------------ turns
 
-    def schedule_turn(self) -> None:
-        if not self._turn_is_due:
-            self._turn_is_due = True
-            delay_us = self._turn_us + self._slice_us * self._node.replica.jobs.is_busy
-            self._process.after(delay_us, partial(self._at_disk, self._run_turn))
+    def run_urgent(self) -> bool:
+        """Carries out what must not wait for a whole turn; returns whether there was anything."""
+        urgent = self.node.replica.take_urgent(self._clock.now)
+        if urgent is None:
+            return False
+        for envelope in urgent.messages:
+            self._send(envelope)
+        self._plan_disk_work(urgent)
+        return True
 
-    def _run_turn(self) -> None:
-        self._turn_is_due = False
-        while (urgent := self._node.replica.take_urgent(self._clock.now)) is not None:
-            self._carry_out(urgent)
-        self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
-        ready = self._node.take_ready(self._clock.now, submits=not self._is_batching)
-        self._carry_out(ready.replica, ready.clients)
-        if self._node.replica.jobs.is_busy:
-            self._happened["job paused"] += 1
-        if self._is_batching:
-            self.schedule_turn()
-        self._host.turn_ended()
-        due = self._node.deadline(self._clock.now)
-        if due is not None and (not self._timer or due < self._timer):
-            self._timer = due
-            self.set_alarm()
+    def run_turn(self, *, submits: bool = True) -> GatewayReady:
+        """Runs a turn of the node; returns what was done for clients."""
+        ready = self.node.take_ready(self._clock.now, submits=submits)
+        if ready.quarantine is not None:
+            self.store.mark_quarantined(ready.quarantine)
+        for envelope in ready.replica.messages:
+            self._send(envelope)
+        self._plan_disk_work(ready.replica)
+        self._serve_clients(ready.clients)
+        return ready.clients
 
-    def _carry_out(self, ready: ReplicaReady, clients: GatewayReady | None = None) -> None:
-        for envelope in ready.messages:
-            self.send(envelope)
-        if clients is not None:
-            self._serve_clients(clients)
-        self.snapshots.take(ready)
-        if ready.write is not None:
-            self._write(ready.write)
+    def _send(self, envelope: Envelope) -> None:
+        self._transmit(envelope)
 
     def _serve_clients(self, ready: GatewayReady) -> None:
+        sockets = self.sockets
         if ready.users is not None:
-            self._store.remember_users(ready.users)
+            self.store.remember_users(ready.users)
         for connection, data in ready.replies:
-            if connection in self._streams:
-                self._streams[connection].send_to_client(data)
+            if connection in sockets:
+                sockets[connection].send_to_client(data)
         for connection in ready.closing + ready.broken:
-            if connection in self._streams:
-                self._streams[connection].close_when_sent()
+            if connection in sockets:
+                sockets[connection].close_when_sent()
         for connection in ready.evicted + ready.killed:
-            if connection in self._streams:
-                self._streams[connection].close()
+            if connection in sockets:
+                sockets[connection].close()
+        for job in ready.backup_jobs:
+            self._add_job(BackUp(job, self._backups, date_s=self._clock.unix_ms // 1000))
 
-    def send(self, envelope: Envelope) -> None:
-        """Sends a message, after a check that its promises are durable."""
-        self._disk.record.check(envelope.to, envelope.message, self._node.raft)
-        self._host.transmit(envelope)
+    def _plan_disk_work(self, ready: ReplicaReady) -> None:
+        if ready.snapshot_part is not None:
+            self._add_job(WritePart(ready.snapshot_part))
+        for to_send in ready.chunks_to_send:
+            self._add_job(SendChunk(to_send, self._send))
+        for received in ready.received_chunks:
+            self._add_job(WriteChunk(received))
+        if ready.restore_from is not None:
+            if self._restore is not None:
+                self._restore.is_cancelled = True
+            self._restore = Restore(ready.restore_from, self.jobs)
+            self._add_job(self._restore)
+        if ready.write is not None:
+            assert self.write is None, "at most one write is under way"
+            self.write = ready.write
 
     # ------------------------------------------------------------------ the log
 
-    def _write(self, write: LogWrite) -> None:
-        self._disk.record.written(write)
-        if self._store.needs_next_segment:
-            self._store.prepare_next_segment()
-        self._store.append(write)
-        self.do_after(self._disk.draw_sync_time(), partial(self._sync, write.number))
+    def append(self) -> None:
+        """Puts `write` into the log's file, where a loss of power may still undo it."""
+        assert self.write is not None
+        self.store.append(self.write)
 
-    def _sync(self, number: int) -> None:
-        self._store.sync()
-        self._disk.record.synced()
-        size = self._store.raft_state_bytes
-        self._node.replica.persisted(number, self._clock.now, raft_state_bytes=size)
-        if self._store.has_dead_segments and not self._cleaning_is_due:
-            self._cleaning_is_due = True
-            self.at_disk_after(self._disk.draw_sync_time(), self._clean)
+    def sync(self) -> None:
+        """Makes `write` durable, and reports that. Segments may be dead afterwards."""
+        assert self.write is not None
+        self.store.sync()
+        number, self.write = self.write.number, None
+        size = self.store.raft_state_bytes
+        self.node.replica.persisted(number, self._clock.now, raft_state_bytes=size)
 
-    def _clean(self) -> None:
-        self._cleaning_is_due = False
-        self._store.remove_dead_segments()
+    # ------------------------------------------------------------------ snapshots and backups
+
+    def _add_job(self, job: DiskJob) -> None:
+        self.jobs.append(job)
+
+    def run_job(self) -> None:
+        """Does the first job's work on the disk."""
+        self.jobs[0].run(self.store.snapshots)
+
+    def report_job(self) -> None:
+        """Gives the first job's result to the node, and removes the job."""
+        self.jobs.popleft().report(self.node, self._clock.now)
 
     # ------------------------------------------------------------------ the timer
 
-    def set_alarm(self) -> None:
-        """Schedules the wake-up for the time when the server's clock shows that of the timer."""
-        if self._timer:
-            due = self._clock.virtual_time(self._timer)
-            self._process.at(due, partial(self._wake, self._timer))
+    def advance_alarm(self) -> bool:
+        """Sets `alarm` to the node's deadline if that is earlier; returns whether it was."""
+        due = self.node.deadline(self._clock.now)
+        if due is None or 0 < self.alarm <= due:
+            return False
+        self.alarm = due
+        return True
 
-    def _wake(self, due: int) -> None:
-        if self._timer == due:
-            self._timer = 0
-            self._node.replica.wake(self._clock.now)
-            self.schedule_turn()
+    def wake(self, alarm: int) -> bool:
+        """Lets the node handle its timers; returns False if this alarm was replaced meanwhile."""
+        if alarm != self.alarm:
+            return False
+        self.alarm = 0
+        self.node.replica.wake(self._clock.now)
+        return True

@@ -45,9 +45,9 @@ from quorate.wire.peer_hello import (
 )
 
 _DISMISSAL_US = 1_000_000
-"""As `runtime.peer_links.DISMISSAL_S`."""
+"""As `server.ports.peer_links.DISMISSAL_S`."""
 _REVIEW_EVERY_US = 250_000
-"""As in `runtime.founding.attend_founding`."""
+"""As in `server.founding.attend_founding`."""
 
 
 class LinksOwner(Protocol):
@@ -60,10 +60,6 @@ class LinksOwner(Protocol):
 
     clock: Clock
     happened: Counter[str]
-
-    @property
-    def date_ms(self) -> int:
-        """What its wall clock shows."""
 
     def received(self, sender: NodeId, message: PeerMessage) -> None:
         """Handles a message from another server."""
@@ -127,7 +123,7 @@ class PeerLinks:
         draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
         peer: returns the links of another server's present process, if it runs.
         process: the process.
-        perform: runs an action that may use the disk, and lets a turn of the driver follow.
+        schedule_turn: lets a turn of the driver follow.
     """
 
     def __init__(
@@ -142,7 +138,7 @@ class PeerLinks:
         draw_pause: Callable[[], int],
         peer: Callable[[NodeId], "PeerLinks | None"],
         process: Process,
-        perform: Callable[[Callable[[], None]], None],
+        schedule_turn: Callable[[], None],
     ) -> None:
         self.me = hello.sender
         self.network = network
@@ -158,7 +154,7 @@ class PeerLinks:
         self._draw_pause = draw_pause
         self._peer = peer
         self._process = process
-        self._perform = perform
+        self._schedule_turn = schedule_turn
         self._links: dict[_Link, None] = {}  # all but those whose end was noticed
         self._attempts: dict[NodeId, _Link] = {}
         self._timers: dict[NodeId, int] = {}  # the latest timer of each peer to connect to
@@ -168,7 +164,7 @@ class PeerLinks:
         """Connects to the members; after `patience_us` a majority may found the cluster."""
         now = self._owner.clock.now
         self._admission.start(now)
-        self._review_founding(None if patience_us is None else now + patience_us)
+        self._do(partial(self._review_founding, None if patience_us is None else now + patience_us))
 
     def _review_founding(self, waits_until: int | None) -> None:
         now = self._owner.clock.now
@@ -264,7 +260,7 @@ class PeerLinks:
         called = self._peer(peer)
         if called is None:
             return
-        hello = self._admission.hello_to(peer, date_ms=self._owner.date_ms)
+        hello = self._admission.hello_to(peer, date_ms=self._owner.clock.unix_ms)
         link = self._attempts[peer] = _Link(self, called, hello)
         self._links[link] = None
         mine = encode_hello(hello)
@@ -295,7 +291,7 @@ class PeerLinks:
         if link.caller is self:
             del self._attempts[link.called.me]
             return
-        mine = encode_hello(self._admission.hello_to(None, date_ms=self._owner.date_ms))
+        mine = encode_hello(self._admission.hello_to(None, date_ms=self._owner.clock.unix_ms))
         caller = link.caller
         self.network.carry(self.me, caller.me, mine, partial(caller.hello_arrived, link, mine))
 
@@ -362,6 +358,10 @@ class PeerLinks:
             self._connect_later(peer)
 
     # ------------------------------------------------------------------ in this process
+
+    def _perform(self, action: Callable[[], None]) -> None:
+        action()
+        self._schedule_turn()
 
     def _do(self, action: Callable[[], None]) -> None:
         self._process.do(partial(self._perform, action))

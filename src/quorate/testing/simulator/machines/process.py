@@ -4,7 +4,13 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
+from quorate.replica.replicated_state import UnknownLevelError
+from quorate.storage.errors import StorageError
+from quorate.testing.simulator.machines.memory_disk import StoppedError
 from quorate.testing.simulator.machines.scheduler import Scheduler
+
+ProcessFailure = StoppedError | StorageError | UnknownLevelError
+"""What ends a process."""
 
 
 class Process:
@@ -13,13 +19,21 @@ class Process:
     Args:
         scheduler: virtual time.
         before_each: called before each action.
+        on_failure: called when an action has failed in a way that ends the process.
 
     Attributes:
         is_over: whether it has ended.
     """
 
-    def __init__(self, scheduler: Scheduler, before_each: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        *,
+        before_each: Callable[[], None],
+        on_failure: Callable[[ProcessFailure], None],
+    ) -> None:
         self.is_over = False
+        self._on_failure = on_failure
         self._before_each = before_each
         self._scheduler = scheduler
         self._paused_until = 0
@@ -63,5 +77,8 @@ class Process:
         self._is_busy = True
         while self._waiting and not self.is_over and not self.is_paused:
             self._before_each()
-            self._waiting.popleft()()
+            try:
+                self._waiting.popleft()()
+            except (StoppedError, StorageError, UnknownLevelError) as error:
+                self._on_failure(error)
         self._is_busy = False

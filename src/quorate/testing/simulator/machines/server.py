@@ -9,6 +9,7 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 
 import msgspec
 
@@ -20,29 +21,27 @@ from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import InstallSnapshot, PeerMessage
 from quorate.raft.ready import Acknowledged, Envelope
+from quorate.raft.server_state import ServerState
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
+from quorate.testing.simulator.machines.checked_driver import AppliedState, CheckedDriver
 from quorate.testing.simulator.machines.clock import Clock
-from quorate.testing.simulator.machines.driver import ProcessFailure, SimulatedDriver
+from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.memory_disk import StoppedError
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.peer_links import PeerLinks
-from quorate.testing.simulator.machines.process import Process
+from quorate.testing.simulator.machines.process import Process, ProcessFailure
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server_disk import CLUSTER_ID, ServerDisk
-from quorate.testing.simulator.machines.slices import DrawnSlices
-from quorate.testing.simulator.machines.snapshot_jobs import AppliedState
 from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Timing
 from quorate.testing.simulator.settings import ServerSettings
-from quorate.wire.announcement import FEATURES, LEVELS
+from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 
-FIRST_DATE_MS = 1_700_000_000_000
-"""The true date when a run begins."""
-
 _PATIENCE_US = 10_000_000
-"""As `runtime.founding.PATIENCE_S`."""
+"""As `server.founding.PATIENCE_S`."""
 
 _SLICED_TABLE = msgspec.structs.replace(
     TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
@@ -50,31 +49,44 @@ _SLICED_TABLE = msgspec.structs.replace(
 """Has a pause point wherever it counts work, since the commands of a simulation are small."""
 
 
+class Hardware(msgspec.Struct, frozen=True, kw_only=True):
+    """What differs between the machines of a cluster.
+
+    Attributes:
+        clock_start_us: what its monotonic clock shows at first.
+        clock_rate_permille: how many microseconds of that clock pass in 1,000 virtual ones.
+        rng: decides everything that is random on it.
+        slices: lets commands pause; without it they do not.
+    """
+
+    clock_start_us: int
+    clock_rate_permille: int = 1000
+    rng: random.Random
+    slices: DrawnSlices | None = None
+
+
 class SimulatedServer:
     """One server of a simulated cluster.
 
     Args:
         member: its id and address.
-        members: the whole cluster; empty if this server joins later.
+        founders: the members that the cluster is started with; none if this server joins later.
+        hardware: its clock and its speed.
         scheduler: virtual time.
         network: carries its messages.
-        clock: its own clock.
-        rng: decides everything that is random on this server.
         settings: how it behaves.
         peer: returns another server by id.
         handshakes: servers exchange hellos and refuse each other, as in production. Without them,
             every server talks to every other, and no data ids are known.
-        slices: lets commands pause; without it they do not.
 
     Attributes:
         has_acted: whether anything has happened on it since `Invariants` set this to False.
-        founders: the members that the cluster is started with; none if this server joins later.
         disk: its disk, with the record of what that must hold.
         levels: that it knows from its next start on.
         patience_us: after which it founds a cluster with a majority; None as with `--rejoin`.
-        date_error_ms: how far its wall clock is ahead.
         clock: its own clock.
         node: the running node; None while the server is down.
+        driver: of that node.
         failure: the error by which it has stopped itself; None if it has not.
         why_down: why it is down; empty if it runs, or was never started.
         happened: how often each event has happened, by name.
@@ -83,48 +95,56 @@ class SimulatedServer:
     def __init__(
         self,
         member: Member,
-        members: tuple[Member, ...],
+        founders: tuple[Member, ...],
+        hardware: Hardware,
         *,
         scheduler: Scheduler,
         network: Network,
-        clock: Clock,
-        rng: random.Random,
         settings: ServerSettings,
         peer: Callable[[NodeId], "SimulatedServer"],
         handshakes: bool = False,
-        slices: DrawnSlices | None = None,
     ) -> None:
         self.id = member.id
         self.has_acted = False
-        self.levels = LEVELS
+        self.levels = settings.node.levels
         self.patience_us: int | None = _PATIENCE_US
-        self.date_error_ms = 0
-        self.founders = members
-        self.clock = clock
+        self.founders = founders
+        self.clock = Clock(
+            scheduler, start=hardware.clock_start_us, rate_permille=hardware.clock_rate_permille
+        )
         self.node: Node | None = None
+        self.driver: MemoryDriver | None = None
         self.failure: str | None = None
         self.why_down = ""
         self.happened: Counter[str] = Counter()
         self._member = member
         self._scheduler = scheduler
         self._network = network
-        self._rng = rng
+        self._rng = rng = hardware.rng
         self._settings = settings
         self._peer = peer
-        self._others = [other.id for other in members if other.id != member.id]
-        self._process = Process(scheduler, self._note_activity)
+        self._others = [other.id for other in founders if other.id != member.id]
+        self._process = self._new_process()
         self._handshakes = handshakes
-        self._slices = slices
+        self._slices = hardware.slices
         self._starts = 0
-        self._store: Store | None = None
+        self._states: list[AppliedState] = []
         self._links: PeerLinks | None = None
-        self._driver: SimulatedDriver | None = None
-        self.disk = ServerDisk(member.id, members, scheduler=scheduler, rng=rng, settings=settings)
+        self._timing: Timing | None = None
+        self._connections: dict[Stream, int] = {}
+        self._client_hosts = count()
+        self.disk = ServerDisk(member.id, founders, scheduler=scheduler, rng=rng, settings=settings)
         network.attach(self.id, self)
 
     @property
     def is_up(self) -> bool:
         return self.node is not None
+
+    @property
+    def raft(self) -> ServerState:
+        """The Raft state of the running node."""
+        assert self.node is not None, f"node {self.id} is down"
+        return self.node.raft
 
     @property
     def is_paused(self) -> bool:
@@ -142,7 +162,7 @@ class SimulatedServer:
 
     @property
     def works_on_snapshots(self) -> bool:
-        return self._driver is not None and self._driver.snapshots.is_busy
+        return self.driver is not None and bool(self.driver.jobs)
 
     @property
     def lacks_its_snapshot(self) -> bool:
@@ -151,9 +171,8 @@ class SimulatedServer:
 
     def take_snapshot_states(self) -> list[AppliedState]:
         """Returns the states of which it has begun a snapshot, or that it has restored."""
-        if self._driver is None or not self._driver.snapshots.states:
-            return []
-        states, self._driver.snapshots.states = self._driver.snapshots.states, []
+        states = self._states.copy()
+        self._states.clear()
         return states
 
     # ------------------------------------------------------------------ start and end
@@ -161,11 +180,12 @@ class SimulatedServer:
     def start(self) -> None:
         """Starts a process on what the disk holds."""
         assert self.node is None
-        self._process = Process(self._scheduler, self._note_activity)
+        self._process = self._new_process()
+        self._client_hosts = count()
         self._note_activity()
         self.failure = None
         try:
-            self._store = self.disk.open_store()
+            store = self.disk.open_store()
         except StoppedError:
             self.happened["stopped in its start"] += 1
             self._lose_power("at an operation of its disk, while it started")
@@ -175,12 +195,29 @@ class SimulatedServer:
             return
         self.happened["started"] += 1
         self.why_down = ""
-        durable = self._store.take_durable_state()
+        self.driver = self._new_driver(store)
+        self.node = self.driver.node
+        self._timing = timing = self._new_timing(self.driver)
+        if self._handshakes:
+            self._start_links(self.node, store, timing)
+        else:
+            for other in self._others:
+                self.node.comparer.announced(other, takes_reports=True)
+            self._tell_peers(up=True)
+        timing.schedule_turn()
+
+    def _new_process(self) -> Process:
+        return Process(
+            self._scheduler, before_each=self._note_activity, on_failure=self._process_failed
+        )
+
+    def _new_driver(self, store: Store) -> MemoryDriver:
+        durable = store.take_durable_state()
         self.happened["started without its snapshot"] += durable.snapshot_is_lost
         if self.disk.record.recovered(durable):
             self.happened["found an unsynced write"] += 1
-        self.node = Node(
-            self._store.identity,
+        node = Node(
+            store.identity,
             durable=durable,
             rng=self._rng,
             now=self.clock.now,
@@ -190,65 +227,66 @@ class SimulatedServer:
                 cluster_id=CLUSTER_ID,
                 data_id=self.disk.data_id if self._handshakes else "",
                 version="0",
-                started_ms=self.date_ms,
+                started_ms=self.clock.unix_ms,
             ),
-            raft_state_bytes=self._store.raft_state_bytes,
-            users=self._store.users,
+            raft_state_bytes=store.raft_state_bytes,
+            users=store.users,
             service=TABLE if self._slices is None else _SLICED_TABLE,
             timer=self._slices,
         )
-        self._driver = SimulatedDriver(
-            self.node,
-            self._store,
-            self,
-            process=self._process,
-            disk=self.disk,
+        return CheckedDriver(
+            node,
+            store,
+            self.clock,
+            self._transmit,
+            record=self.disk.record,
+            happened=self.happened,
+            may_send_damaged=lambda peer, index: self._peer(peer).disk.may_send_damaged(index),
+            states=self._states,
+        )
+
+    def _new_timing(self, driver: MemoryDriver) -> Timing:
+        return DrawnTiming(
+            driver,
+            self._process,
             clock=self.clock,
             rng=self._rng,
+            draw_sync_time=self.disk.draw_sync_time,
             turn_us=self._settings.turn_us,
             slice_us=0 if self._slices is None else self._slices.duration_us,
-            happened=self.happened,
+            turn_ended=partial(self._turn_ended, driver.node),
         )
-        if self._handshakes:
-            self._start_links(self._driver)
-        else:
-            for other in self._others:
-                self.node.comparer.announced(other, takes_reports=True)
-            self._tell_peers(up=True)
-        self._driver.schedule_turn()
 
-    def _start_links(self, driver: SimulatedDriver) -> None:
-        assert self._store is not None
-        assert self.node is not None
+    def _start_links(self, node: Node, store: Store, timing: Timing) -> None:
         self._starts += 1
         hello = Hello(
             cluster_id=CLUSTER_ID,
             sender=self.id,
             to=None,
             data_id=self.disk.data_id,
-            boot=self._store.identity.boot,
+            boot=store.identity.boot,
             client_address=self._member.client_address,
             peer_address=f"server:{100 + self.id}",
             has_joined=not self.founders,
             life=f"{self.id}-{self._starts}",
             levels=self.levels,
             features=FEATURES,
-            first_term=self.node.raft.current_term,
-            first_index=self.node.raft.last_index,
+            first_term=node.raft.current_term,
+            first_index=node.raft.last_index,
         )
         self._links = PeerLinks(
             hello,
-            self.node.raft.membership,
+            node.raft.membership,
             owner=self,
-            founding=self.node.founding,
-            store=self._store,
+            founding=node.founding,
+            store=store,
             network=self._network,
             draw_pause=partial(self._rng.randrange, 1, self._settings.call_pause_us),
-            peer=lambda node: self._peer(node)._links,  # noqa: SLF001 - of this class
+            peer=lambda peer: self._peer(peer)._links,  # noqa: SLF001 - of this class
             process=self._process,
-            perform=driver.do,
+            schedule_turn=timing.schedule_turn,
         )
-        driver.do(partial(self._links.start, patience_us=self.patience_us))
+        self._links.start(patience_us=self.patience_us)
 
     def kill(self, *, power: bool) -> None:
         """Ends the process; with `power`, unsynced data may be lost too."""
@@ -281,10 +319,11 @@ class SimulatedServer:
         if self.node is not None:
             self.happened["ended in an open entry"] += self.node.state.is_entry_open
             self.node.stop()
-        driver, self._driver = self._driver, None
-        self.node = self._store = self._links = None
-        if driver is not None:
-            driver.close_streams()
+        self.node = self.driver = self._timing = self._links = None
+        self._states.clear()
+        streams, self._connections = self._connections, {}
+        for stream in streams:
+            stream.close()
         if not self._handshakes:
             for other in self._others:
                 self._network.connection_lost(self.id, other)
@@ -320,8 +359,8 @@ class SimulatedServer:
         self._reset_alarm()
 
     def _reset_alarm(self) -> None:
-        if self._driver is not None:
-            self._driver.set_alarm()
+        if self._timing is not None:
+            self._timing.schedule_alarm()
 
     def damage_snapshot(self, *, restarts: bool) -> bool:
         """Changes a byte of its snapshot.
@@ -386,23 +425,29 @@ class SimulatedServer:
 
     def _feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
         """Passes an event to the process, if one runs."""
-        if self._driver is not None:
-            self._driver.feed(action, schedules_turn=schedules_turn)
-
-    def received(self, sender: NodeId, message: PeerMessage) -> None:
-        driver = self._driver
-        if driver is None:
+        node, timing = self.node, self._timing
+        if node is None or timing is None:
             return
 
-        def receive(node: Node) -> None:
-            if self._links is not None and not self._links.listens_to(sender):
-                return
-            if isinstance(message, InstallSnapshot):
-                self.disk.record.offered(sender, message)
-            if node.replica.receive(sender, message, self.clock.now):
-                driver.schedule_turn()
+        def act() -> None:
+            action(node)
+            if schedules_turn:
+                timing.schedule_turn()
 
-        driver.feed(receive, schedules_turn=False)
+        self._process.do(act)
+
+    def received(self, sender: NodeId, message: PeerMessage) -> None:
+        node, timing = self.node, self._timing
+        if node is not None and timing is not None:
+            self._process.do(partial(self._receive, node, timing, sender, message))
+
+    def _receive(self, node: Node, timing: Timing, sender: NodeId, message: PeerMessage) -> None:
+        if self._links is not None and not self._links.listens_to(sender):
+            return
+        if isinstance(message, InstallSnapshot):
+            self.disk.record.offered(sender, message)
+        if node.replica.receive(sender, message, self.clock.now):
+            timing.schedule_turn()
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         self._feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))
@@ -419,13 +464,8 @@ class SimulatedServer:
 
         self._feed(tell, schedules_turn=False)
 
-    @property
-    def date_ms(self) -> int:
-        """What its wall clock shows."""
-        return FIRST_DATE_MS + self._scheduler.now // 1000 + self.date_error_ms
-
     def peer_announced(self, hello: Hello) -> None:
-        self._feed(lambda node: node.peer_announced(hello, self.date_ms, self.clock.now))
+        self._feed(lambda node: node.peer_announced(hello, self.clock.unix_ms, self.clock.now))
 
     def peer_identified(self, peer: NodeId, data_id: str) -> None:
         self._feed(lambda node: node.members.identified(peer, data_id))
@@ -451,38 +491,45 @@ class SimulatedServer:
         self._feed(begin)
 
     def stream_opened(self, stream: Stream) -> bool:
-        if self._driver is None:
+        if self.driver is None or self._timing is None:
             return False
-        self._driver.open_stream(stream)
+        # A host for each connection, so that failed logins slow down no other client.
+        address = f"client-{next(self._client_hosts)}:1"
+        self._connections[stream] = self.driver.open_connection(stream, address)
+        self._timing.schedule_turn()
         return True
 
     def stream_data(self, stream: Stream, data: bytes) -> None:
-        if self._driver is not None:
-            self._driver.stream_data(stream, data)
+        def feed(node: Node) -> None:
+            if stream in self._connections:
+                node.gateway.client_data(self._connections[stream], data, self.clock.now)
+
+        self._feed(feed)
 
     def stream_lost(self, stream: Stream) -> None:
-        if self._driver is not None:
-            self._driver.stream_lost(stream)
+        def close(_node: Node) -> None:
+            if self.driver is not None and stream in self._connections:
+                self.driver.close_connection(self._connections.pop(stream))
 
-    # ------------------------------------------------------------------ called by the driver
+        self._feed(close)
 
-    def transmit(self, envelope: Envelope) -> None:
+    # ------------------------------------------------------------------ called by the process
+
+    def _transmit(self, envelope: Envelope) -> None:
         if self._links is not None:
             self._links.send(envelope.to, envelope.message)
             return
         receiver = self._peer(envelope.to)
         self._network.send(self.id, envelope.to, envelope.message, receiver.received)
 
-    def turn_ended(self) -> None:
-        if self._links is not None and self.node is not None:
-            self._links.turn_ended(self.node.raft.membership, self.node.level.present)
+    def _turn_ended(self, node: Node) -> None:
+        if node.replica.jobs.is_busy:
+            self.happened["job paused"] += 1
+        if self._links is not None:
+            self._links.turn_ended(node.raft.membership, node.level.present)
 
-    def process_failed(self, error: ProcessFailure) -> None:
+    def _process_failed(self, error: ProcessFailure) -> None:
         if isinstance(error, StoppedError):
             self._lose_power("in an operation of its disk")
         else:
             self._stop_by_itself(error)
-
-    def may_send_damaged(self, node: NodeId, index: int) -> bool:
-        """Whether the snapshot of an index that a server sends may be damaged."""
-        return self._peer(node).disk.may_send_damaged(index)

@@ -64,6 +64,11 @@ class ServerDisk:
             segment_size=self._settings.segment_size,
         )
 
+    @property
+    def used(self) -> int:
+        """How many bytes all of its files have."""
+        return sum(self.files.open(name).size for name in self.files.names())
+
     def open_store(self) -> Store:
         return Store.open(self.files, segment_size=self._settings.segment_size)
 

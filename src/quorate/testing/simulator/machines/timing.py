@@ -1,0 +1,175 @@
+"""When a simulated server runs each step of its driver, and where its long commands pause.
+
+As in production, four things proceed independently: turns, writes to the log, the removal of dead
+segments, and the jobs on snapshots. Each step takes a drawn time, so the server can die, or its
+disk fail, before, within and after each.
+"""
+
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.disk_jobs import WriteChunk, WritePart
+from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.process import Process
+
+_BATCHING = 0.1
+"""The chance that a turn leaves clients' commands to the next turn, to batch them."""
+_UNSYNCED_JOB_US = 200
+"""The longest time of a job that syncs nothing."""
+_SLICE_CHANCES = (0.01, 0.05, 0.3)
+_SLICE_DURATIONS_US = (20, 1_000, 10_000)
+
+
+class Timing(Protocol):
+    """Runs the steps of one driver."""
+
+    def schedule_turn(self) -> None:
+        """Lets a turn follow, because an event has changed the node."""
+
+    def schedule_alarm(self) -> None:
+        """Schedules the driver's alarm, or does so again because the clock has changed."""
+
+
+class DrawnTiming:
+    """Runs each step after a drawn delay.
+
+    Args:
+        driver: has the steps.
+        process: runs them.
+        clock: of the server.
+        rng: draws the delays.
+        draw_sync_time: draws how long a sync of the disk takes.
+        turn_us: the time from an event to its turn.
+        slice_us: how much longer that takes while a command is paused.
+        turn_ended: called after each turn.
+    """
+
+    def __init__(
+        self,
+        driver: MemoryDriver,
+        process: Process,
+        *,
+        clock: Clock,
+        rng: random.Random,
+        draw_sync_time: Callable[[], int],
+        turn_us: int,
+        slice_us: int,
+        turn_ended: Callable[[], None],
+    ) -> None:
+        self._driver = driver
+        self._process = process
+        self._clock = clock
+        self._rng = rng
+        self._draw_sync_time = draw_sync_time
+        self._turn_us = turn_us
+        self._slice_us = slice_us
+        self._turn_ended = turn_ended
+        self._is_turn_due = False
+        self._is_batching = False
+        self._is_syncing = False
+        self._is_cleaning = False
+        self._is_in_job = False
+
+    # ------------------------------------------------------------------ turns
+
+    def schedule_turn(self) -> None:
+        if not self._is_turn_due:
+            self._is_turn_due = True
+            delay_us = self._turn_us + self._slice_us * self._driver.node.replica.jobs.is_busy
+            self._process.after(delay_us, self._run_turn)
+
+    def _run_turn(self) -> None:
+        self._is_turn_due = False
+        while self._driver.run_urgent():
+            self._begin_job()
+            self._begin_write()
+        self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
+        self._driver.run_turn(submits=not self._is_batching)
+        self._begin_job()
+        self._begin_write()
+        if self._is_batching:
+            self.schedule_turn()
+        self._turn_ended()
+        if self._driver.advance_alarm():
+            self.schedule_alarm()
+
+    def schedule_alarm(self) -> None:
+        if alarm := self._driver.alarm:
+            self._process.at(self._clock.virtual_time(alarm), partial(self._wake, alarm))
+
+    def _wake(self, alarm: int) -> None:
+        if self._driver.wake(alarm):
+            self.schedule_turn()
+
+    # ------------------------------------------------------------------ the log
+
+    def _begin_write(self) -> None:
+        if self._driver.write is not None and not self._is_syncing:
+            self._is_syncing = True
+            if self._driver.store.needs_next_segment:
+                self._driver.store.prepare_next_segment()
+            self._driver.append()
+            self._process.after(self._draw_sync_time(), self._sync)
+
+    def _sync(self) -> None:
+        self._is_syncing = False
+        self._driver.sync()
+        if self._driver.store.has_dead_segments and not self._is_cleaning:
+            self._is_cleaning = True
+            self._process.after(self._draw_sync_time(), self._clean)
+        self.schedule_turn()
+
+    def _clean(self) -> None:
+        self._is_cleaning = False
+        self._driver.store.remove_dead_segments()
+
+    # ------------------------------------------------------------------ jobs
+
+    def _begin_job(self) -> None:
+        if self._driver.jobs and not self._is_in_job:
+            self._is_in_job = True
+            job = self._driver.jobs[0]
+            syncs = isinstance(job, WritePart | WriteChunk) and job.is_last
+            delay_us = self._draw_sync_time() if syncs else self._draw_short_time()
+            self._process.after(delay_us, self._run_job)
+
+    def _run_job(self) -> None:
+        self._driver.run_job()
+        self._process.after(self._draw_short_time(), self._report_job)
+
+    def _report_job(self) -> None:
+        self._is_in_job = False
+        self._driver.report_job()
+        self._begin_job()
+        self.schedule_turn()
+
+    def _draw_short_time(self) -> int:
+        return 1 + self._rng.randrange(_UNSYNCED_JOB_US)
+
+
+class DrawnSlices:
+    """A `SliceTimer` that draws. Each server has a speed of its own.
+
+    Attributes:
+        duration_us: the time from one slice of a paused job to the next.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._chance = rng.choice(_SLICE_CHANCES)
+        self.duration_us = rng.choice(_SLICE_DURATIONS_US)
+        self._is_over = False
+        self._ended_in_a_row = 0
+
+    def begin(self) -> None:
+        self._ended_in_a_row = self._ended_in_a_row + 1 if self._is_over else 0
+        self._is_over = False
+
+    def is_over(self) -> bool:
+        # Ever less often, so that a job with thousands of pause points takes some dozen slices.
+        chance = self._chance / (1 + self._ended_in_a_row) ** 2
+        self._is_over = self._is_over or self._rng.random() < chance
+        return self._is_over
