@@ -218,7 +218,7 @@ def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
     second = cluster.kill_first_leader()
     cluster.wait(6)
     cluster.start_some(first, then_s=3)
-    cluster.start(second, then_s=5)
+    cluster.start_some(second, then_s=5)
     assert cluster.has_leader
 
 

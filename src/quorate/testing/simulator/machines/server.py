@@ -519,8 +519,12 @@ class SimulatedServer:
         if self._links is not None:
             self._links.send(envelope.to, envelope.message)
             return
-        receiver = self._peer(envelope.to)
-        self._network.send(self.id, envelope.to, envelope.message, receiver.received)
+        self._network.send(
+            self.id,
+            envelope.to,
+            envelope.message,
+            lambda sender, message: self._peer(envelope.to).received(sender, message),
+        )
 
     def _turn_ended(self, node: Node) -> None:
         if node.replica.jobs.is_busy:
