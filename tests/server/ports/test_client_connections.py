@@ -158,12 +158,12 @@ async def test_a_closed_connection_makes_room(new_server):
 async def test_unprocessed_input_is_bounded(new_server, traced, monkeypatch):
     bound = 2 * MIB
     monkeypatch.setattr("quorate.server.ports.clients.MAX_UNPROCESSED_BYTES", bound)
-    limits = NodeLimits(connection_pending=10, node_output_bytes=MIB, stalled_client_us=100_000_000)
+    limits = NodeLimits(connection_pending=10, node_output_bytes=1, stalled_client_us=100_000_000)
 
     async with new_server(limits=limits) as server, contextlib.AsyncExitStack() as stack:
         await set_large(server)
         clients = [await stack.enter_async_context(raw_client(server)) for _ in range(33)]
-        clients.pop().send(GET_LARGE * 20)  # fills the memory for replies beforehand
+        clients.pop().send(GET_LARGE * 20)  # takes all room for replies, so no more are made
         await until_idle(server)
         before = traced()
         for _ in range(3):
