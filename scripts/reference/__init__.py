@@ -24,7 +24,7 @@ def after_written_part(path: Path, source: str, text: str) -> dict[Path, str]:
 
 
 def all_pages() -> dict[Path, str]:
-    pages = {}
+    pages: dict[Path, str] = {}
     for module in pkgutil.iter_modules(__path__):
         if module.name != "__main__":
             pages |= importlib.import_module(f"{__name__}.{module.name}").pages()
