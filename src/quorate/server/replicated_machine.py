@@ -11,6 +11,7 @@ import os
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
+from functools import partial
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
@@ -212,6 +213,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
 
     async def _leave(self, driver: Driver) -> None:
         self._is_leaving = True
+        self._client.disconnect = partial(driver.clients.lost, self._connection)
         try:
             if self._client.failure is None:
                 with contextlib.suppress(TimeoutError):
@@ -289,11 +291,13 @@ class _LocalClient:
     Attributes:
         waiting: one future for each call without a reply, in order.
         failure: why the node does not run any more.
+        disconnect: set while the node stops, which waits a while for clients that stay connected.
     """
 
     def __init__(self) -> None:
         self.waiting: deque[asyncio.Future[ReceivedReply]] = deque()
         self.failure: BaseException | None = None
+        self.disconnect: Callable[[], None] | None = None
         self._parser = ReplyParser()
 
     def end(self, error: BaseException) -> None:
@@ -320,6 +324,8 @@ class _LocalClient:
     def close_when_sent(self) -> None:
         """Ends the calls that the node has not answered."""
         self.end(OutcomeUnknownError("the node has ended the connection"))
+        if self.disconnect is not None:
+            asyncio.get_running_loop().call_soon(self.disconnect)
 
     finish_when_sent = abort = close_when_sent
 
