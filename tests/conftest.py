@@ -6,6 +6,7 @@ searches longer, for new examples.
 """
 
 import contextlib
+import gc
 import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -46,6 +47,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             is_load = item.get_closest_marker("load") is not None
             item.add_marker(pytest.mark.xdist_group("load" if is_load else item.path.stem))
     limit_real_time(items)
+
+
+def pytest_collection_finish() -> None:
+    """Keeps modules and tests out of garbage collections, each of which would take 0.4 s."""
+    gc.freeze()
 
 
 @pytest.fixture

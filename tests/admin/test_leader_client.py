@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-import time
 
 import pytest
-from tests.cli.fake_servers import fake_servers, member, status
-from tests.support.running import quorate
+from tests.cli.fake_servers import fake_servers, in_quick_time, member, status
+from tests.cli.in_process import quorate
+from tests.support.event_loops import stepped
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
@@ -54,22 +54,25 @@ async def client_of_hanging_server(*, timeout_s):
         yield LeaderClient([leader.address, hanging.address], timeout_s=timeout_s)
 
 
+@stepped
 async def test_a_hanging_server_is_waited_for_once():
     async with client_of_hanging_server(timeout_s=20) as client:
-        await client.status()
-        began = time.perf_counter()
+        await in_quick_time(client.status())
+        began = asyncio.get_running_loop().time()
         for _ in range(10):
-            await client.status()
-        assert time.perf_counter() - began < 5
+            await in_quick_time(client.status())
+        assert asyncio.get_running_loop().time() - began < 1
 
 
+@stepped
 async def test_a_hanging_server_leaves_time_for_the_order():
     async with client_of_hanging_server(timeout_s=1) as client:
         with pytest.raises(CommandFailure, match="`REMOVE 2` was not confirmed within 1 s") as it:
-            await carry_out(NEVER_DONE, client)
+            await in_quick_time(carry_out(NEVER_DONE, client))
         assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
 
 
+@stepped
 async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
     """The command once said "no leader found", although the order might have been executed."""
     async with fake_servers(1) as (server,):
@@ -80,13 +83,14 @@ async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
             server.statuses, server.reply = [], b""
 
         with pytest.raises(CommandFailure, match="may still take effect") as it:
-            await carry_out(NEVER_DONE, client, hang)
+            await in_quick_time(carry_out(NEVER_DONE, client, hang))
         assert it.value.status is ExitStatus.OUTCOME_UNKNOWN
 
 
+@stepped
 @pytest.mark.parametrize("hangs_at_the_order", [False, True])
 async def test_the_timeout_is_kept(hangs_at_the_order):
-    began = time.perf_counter()
+    began = asyncio.get_running_loop().time()
     async with fake_servers(1) as (server,):
         if hangs_at_the_order:
             let_lead([server], server)
@@ -96,8 +100,8 @@ async def test_the_timeout_is_kept(hangs_at_the_order):
             server.statuses, server.reply = [], b""
 
         with pytest.raises(CommandFailure):
-            await carry_out(NEVER_DONE, client, hang)
-    assert time.perf_counter() - began < 1
+            await in_quick_time(carry_out(NEVER_DONE, client, hang))
+    assert asyncio.get_running_loop().time() - began < 0.35
 
 
 # --------------------------------------------------------------------- several clusters

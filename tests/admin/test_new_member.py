@@ -3,11 +3,15 @@
 import asyncio
 
 import pytest
-from tests.cli.fake_servers import fake_servers, member, status
-from tests.support.running import error_of, quorate
+from tests.cli.fake_servers import fake_servers, in_quick_time, member, status
+from tests.cli.in_process import quorate
+from tests.support.event_loops import stepped
+from tests.support.running import error_of
 
-from quorate.admin.errors import ExitStatus
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.leader_client import LeaderClient
 from quorate.admin.member_steps import was_heard_between
+from quorate.admin.new_member import check_new_node
 
 
 @pytest.mark.parametrize("command", ["add", "rejoin"])
@@ -41,6 +45,21 @@ async def test_unreachable_addresses_are_refused(command, address, reason):
         assert (ended.returncode, ended.stdout) == (ExitStatus.NOT_EXECUTED, b"")
         assert error_of(ended).startswith(reason)
         assert leader.orders == []
+
+
+@stepped
+async def test_a_silent_new_node():
+    """The error named the time of the last attempt, such as 0.0854346 s."""
+    async with fake_servers(1) as (silent,):
+        leader, waits = LeaderClient([silent.address], timeout_s=5), []
+        with pytest.raises(CommandFailure) as failure:
+            await in_quick_time(check_new_node(silent.address, leader, waits.append))
+    assert failure.value.status == ExitStatus.FAILED
+    assert str(failure.value) == (
+        f"{silent.address} did not answer within 2 s: start the node there with `quorate serve "
+        "--join`"
+    )
+    assert waits == [str(failure.value)]
 
 
 def leader_status(silent_ms, *, term=1):

@@ -117,3 +117,15 @@ async def fake_servers(count):
     finally:
         for server in servers:
             server.stop()
+
+
+async def in_quick_time(work):
+    """Awaits work in a `stepped` test, with 1 ms of the loop's time for each turn of the loop.
+
+    Fake servers answer within a few turns, so only those that hang cause timeouts.
+    """
+    task = asyncio.ensure_future(work)
+    while not task.done():
+        await asyncio.sleep(0)
+        asyncio.get_running_loop().step(0.001)
+    return task.result()

@@ -1,4 +1,4 @@
-"""`quorate bench` as a process, on real nodes and directories."""
+"""`quorate bench` on real nodes and directories."""
 
 import asyncio
 import contextlib
@@ -8,9 +8,9 @@ import subprocess
 
 import pytest
 import redis
-from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE, Lines, error_of, quorate
+from tests.support.running import QUORATE, Lines, error_of
 
 from quorate.tools.local_cluster.cluster import LocalCluster
 
@@ -18,15 +18,6 @@ pytestmark = pytest.mark.processes
 
 SHORT = ("--seconds", "0.02", "--keys", "20", "--timeout", str(HANG_S))
 ENDLESS = ("--seconds", "3600", "--keys", "1500", "--connections", "2", "--timeout", str(HANG_S))
-PATIENT = (*PATIENT_FOLLOWERS, "--command-timeout-s", "60")
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with LocalCluster.create(tmp_path_factory.mktemp("bench"), serve_options=PATIENT) as cluster:
-        cluster.start()
-        asyncio.run(cluster.wait_until_serving())
-        yield cluster
 
 
 @pytest.fixture
@@ -36,6 +27,7 @@ def client(cluster):
         client.flushall()
         client.set("mine", "kept")
         yield client
+        client.flushall()
 
 
 @contextlib.contextmanager
@@ -140,7 +132,7 @@ def test_a_refused_value_ends_the_run(servers, client):
 
 @pytest.mark.long
 def test_tls_and_a_login(tmp_path):
-    with LocalCluster.create(tmp_path, nodes=1, serve_options=PATIENT, secure=True) as cluster:
+    with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
         options = ("bench", "--servers", *cluster.servers, "--tls-dir", cluster.tls_dir, *SHORT)

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import click
 import pytest
-from tests.support.running import QUORATE, error_of, quorate
+from tests.cli.in_process import quorate
+from tests.support.running import QUORATE, error_of
 
 from quorate.cli.environment import unknown_variables, variables_of
 from quorate.cli.main import cli

@@ -7,7 +7,8 @@ import socketserver
 import threading
 
 import pytest
-from tests.support.running import error_of, quorate
+from tests.cli.in_process import quorate
+from tests.support.running import error_of
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
@@ -15,7 +16,6 @@ from quorate.runtime.net.local_ports import free_ports
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.long
 def test_put_append_get_delete(servers):
     assert quorate("put", servers, "k", "a").stdout == b"OK\n"
     assert quorate("append", servers, "k", "bc").stdout == b"3\n"
@@ -24,7 +24,6 @@ def test_put_append_get_delete(servers):
     assert quorate("delete", servers, "k").stdout == b"0\n"
 
 
-@pytest.mark.long
 def test_a_missing_key_is_an_error(servers):
     missing = quorate("get", servers, "nowhere")
     assert (missing.returncode, missing.stdout) == (1, b"")
@@ -74,7 +73,6 @@ def test_scan(servers):
     assert quorate("scan", servers, "nothing").stdout == b""
 
 
-@pytest.mark.long
 def test_servers_from_the_environment(cluster):
     env = {"QUORATE_SERVERS": cluster.servers[0]}
     assert quorate("put", "k", "v", env=env).returncode == 0
@@ -91,7 +89,7 @@ def no_server():
 
 def test_a_write_without_a_server(no_server):
     for arguments in (("put", "k", "v"), ("append", "k", "v"), ("delete", "k")):
-        ended = quorate(arguments[0], no_server, "--timeout=0.2", *arguments[1:])
+        ended = quorate(arguments[0], no_server, "--timeout=0.05", *arguments[1:])
         assert ended.returncode == 3
         assert error_of(ended).startswith("not executed: ")
 
@@ -104,7 +102,10 @@ def test_a_read_without_a_server(no_server):
 
 def test_a_peer_address_is_recognized(cluster):
     peer = cluster.members[0].peer
-    ended = quorate("get", f"--servers={peer}", "--timeout=2", "k")
+    for timeout_s in (0.2, 2, 20):  # a busy machine may need longer to refuse it
+        ended = quorate("get", f"--servers={peer}", f"--timeout={timeout_s}", "k")
+        if "without an answer" in error_of(ended):
+            break
     assert ended.returncode == 5
     assert f"{peer}: it ended the connection without an answer" in error_of(ended)
     assert error_of(ended).endswith("give the one for clients")

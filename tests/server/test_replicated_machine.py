@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import resource
 import shutil
+from functools import partial
 
 import pytest
 
@@ -12,8 +13,15 @@ from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft import Settings
 from quorate.replica import SimpleMachine
+from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.net.local_ports import free_ports
 from quorate.storage.errors import OutdatedDataError, StorageError
+
+QUICK = NodeSettings(
+    raft=Settings(heartbeat_interval_us=10_000, election_timeout_us=50_000),
+    snapshots=SnapshotSettings(max_raft_state=2**20),
+)
+"""Early elections and small segments, for tests that do not mind a change of leaders."""
 
 
 class Counter(SimpleMachine):
@@ -35,10 +43,10 @@ def members():
 
 @pytest.fixture
 def new_node(members, tmp_path):
-    def new(node, machine=Counter, **options):
+    def new(node, machine=Counter, settings=QUICK):
         directory = tmp_path / str(node)
         return ReplicatedMachine(
-            machine, node=node, members=members, directory=directory, **options
+            machine, node=node, members=members, directory=directory, settings=settings
         )
 
     return new
@@ -46,11 +54,14 @@ def new_node(members, tmp_path):
 
 @pytest.fixture
 def alone(members, tmp_path):
-    return ReplicatedMachine(Counter, node=1, members={1: members[1]}, directory=tmp_path / "1")
+    return ReplicatedMachine(
+        Counter, node=1, members={1: members[1]}, directory=tmp_path / "1", settings=QUICK
+    )
 
 
 async def test_commands_run_once_on_all_nodes(new_node):
-    async with new_node(1) as one, new_node(2) as two, new_node(3) as three:
+    usual = partial(new_node, settings=None)
+    async with usual(1) as one, usual(2) as two, usual(3) as three:
         replies = await asyncio.gather(*(one.apply(b"1") for _ in range(50)))
         assert replies == [b"%d" % n for n in range(1, 51)]
         assert await two.apply(b"7") == b"57"
@@ -113,7 +124,7 @@ async def test_error_in_a_query_reaches_its_caller(new_node):
         def query(self, query):
             return {"total": self.state}[query]
 
-    async with new_node(1, Strict) as one, new_node(2, Strict):
+    async with new_node(1, Strict) as one, new_node(2, Strict), new_node(3, Strict):
         await one.apply(b"5")
         with pytest.raises(KeyError, match="sum"):
             await one.query("sum")
@@ -185,7 +196,7 @@ async def test_a_query_between_two_commands(alone):
 
 async def test_settings_may_be_floats(new_node):
     settings = NodeSettings(
-        raft=Settings(heartbeat_interval_us=50e3, pre_vote=1),
+        raft=Settings(heartbeat_interval_us=10e3, election_timeout_us=50e3, pre_vote=1),
         limits=NodeLimits(command_timeout_us=60e6, max_connections=float("inf")),
     )
     assert type(settings.raft.heartbeat_interval_us) is int

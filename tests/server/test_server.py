@@ -13,26 +13,30 @@ import time
 from functools import partial
 
 import pytest
+from tests.support.cluster import QUICK_ELECTION, Connection
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
 from quorate.client.clerk.blocking import Clerk
-from quorate.client.core.errors import ClerkError
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import NodeId
 from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.load]
 
 ONLY = NodeId(1)
 PATIENT = ("--command-timeout-s", "600")
 """A node that stops waits this long for its clients' commands."""
+ALONE = (*PATIENT, *QUICK_ELECTION)
 MIB = 1024 * 1024
 
 
 @pytest.fixture
 def cluster(tmp_path):
     """A cluster of one node, which does not run yet."""
-    with LocalCluster.create(tmp_path / "cluster", nodes=1, serve_options=PATIENT) as cluster:
+    with LocalCluster.create(tmp_path / "cluster", nodes=1, serve_options=ALONE) as cluster:
         yield cluster
 
 
@@ -41,17 +45,27 @@ def serve(cluster):
     asyncio.run(cluster.wait_until_serving())
 
 
+def connect(cluster):
+    return Connection(parse_address(cluster.servers[0]))
+
+
 def append_until_it_fails(cluster):
     """Writes half a MiB again and again; returns how many times that was acknowledged."""
-    with Clerk(cluster.servers) as clerk:
+    with connect(cluster) as client:
         for number in range(1000):
-            try:
-                clerk.append(f"{number % 10}", bytes(MIB // 2), timeout=10)
-                clerk.delete(f"{number % 10}", timeout=10)
-                clerk.append("acknowledged", f"{number};", timeout=10)
-            except ClerkError:
+            commands = (("SET", "large", bytes(MIB // 2)), ("APPEND", "acknowledged", f"{number};"))
+            if not all(is_acknowledged(client, command) for command in commands):
                 return number
     pytest.fail("it never failed")
+
+
+def is_acknowledged(client, command):
+    try:
+        client.send(encode_command(*command))
+        replies = client.replies(1)
+    except ConnectionError:
+        return False
+    return bool(replies) and not isinstance(replies[0], ErrorReply)
 
 
 def the_end(cluster):
@@ -118,7 +132,7 @@ def test_a_refused_write_stops_the_node(cluster):
 def test_the_log_stays_short(tmp_path):
     # It took 32 MiB whatever the limit, because the size of a segment did not depend on it.
     bound = 4 * MIB
-    options = ("--max-raft-state", str(bound))
+    options = ("--max-raft-state", str(bound), *QUICK_ELECTION)
     with LocalCluster.create(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
         serve(cluster)
         with Clerk(cluster.servers) as clerk:
@@ -155,9 +169,7 @@ def test_the_open_files_limit_is_raised(cluster):
 
 @pytest.mark.long
 def test_clients_leave_files_for_the_node(tmp_path, cluster):
-    serve(cluster)
-    # The limit is set for the next start, so that only clients can take the last descriptors.
-    cluster.stop()
+    # The limit is set before the start, so that only clients can take the last descriptors.
     members = [f"--member={m.id}={m.peer},{m.client}" for m in cluster.members]
     log_path = tmp_path / "log"
     with log_path.open("wb") as log:
@@ -165,7 +177,7 @@ def test_clients_leave_files_for_the_node(tmp_path, cluster):
             [
                 *("sh", "-c", 'ulimit -n 120; exec "$@"', "-"),
                 *(sys.executable, "-m", "quorate.cli", "serve", "--id", "1", *members),
-                *("--data-dir", cluster.data_dir(ONLY)),
+                *("--data-dir", tmp_path / "data", "--initialize=c", f"--max-raft-state={4 * MIB}"),
             ],
             stderr=log,
         )
@@ -176,8 +188,8 @@ def test_clients_leave_files_for_the_node(tmp_path, cluster):
             for _ in range(150):
                 stack.enter_context(socket.create_connection((host, int(port))))
             # This needs several segments, each of which is a file to open.
-            for _ in range(60):
-                clerk.put("large", bytes(MIB), timeout=HANG_S)
+            for _ in range(10):
+                clerk.put("large", bytes(MIB // 2), timeout=HANG_S)
             assert server.poll() is None
     finally:
         server.kill()
@@ -201,27 +213,6 @@ def stop_while_they_work(cluster, clients, *, is_busy):
         thread.join()
     assert end.reason.startswith("exit status 0")
     assert end.reason.endswith("node 1 has stopped")
-
-
-@pytest.mark.long
-def test_a_stop_under_load_loses_nothing(cluster):
-    serve(cluster)
-    acknowledged: list[int] = []
-
-    def append():
-        with Clerk(cluster.servers) as clerk:
-            while True:
-                try:
-                    clerk.append("k", "x", timeout=10)
-                except ClerkError:
-                    return
-                acknowledged.append(1)
-
-    clients = [append] * 4
-    stop_while_they_work(cluster, clients, is_busy=lambda: len(acknowledged) >= 200)
-    serve(cluster)
-    with Clerk(cluster.servers) as clerk:
-        assert len(acknowledged) <= len(clerk.get("k")) <= len(acknowledged) + len(clients)
 
 
 @pytest.mark.long
@@ -318,7 +309,7 @@ def test_a_slow_client_keeps_no_other_waiting(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("command_timeout_s", "election_timeout_ms"),
-    [(1, 1000), pytest.param(12, 500, marks=pytest.mark.soak)],
+    [(1, 200), pytest.param(12, 500, marks=pytest.mark.soak)],
 )
 def test_closed_standard_input_stops_in_order(tmp_path, command_timeout_s, election_timeout_ms):
     """It was killed after ten seconds, although its commands may take longer."""

@@ -18,6 +18,8 @@ from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
 
 PATIENT_FOLLOWERS = ("--election-timeout-ms", "3000")
 """With these options of all nodes, a machine that stands still for a second causes no election."""
+QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "20")
+"""For the only node of a cluster: it leads soon after its start, and has no follower to lose."""
 
 
 class Cluster:

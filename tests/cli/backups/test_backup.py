@@ -11,11 +11,12 @@ import subprocess
 import threading
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.cli.relay import relay
 from tests.server.web.site import port_of, running_cluster
 from tests.storage.backups import state_in, values_in
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE, error_of, quorate
+from tests.support.running import QUORATE, error_of
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.backups.download import download_backup
@@ -31,7 +32,7 @@ MIDDLE = 1_000_000
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("single"), nodes=1, serve_options=()) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("single"), nodes=1) as cluster:
         with cluster.connect(1) as client:
             assert client.call("SET", "k", VALUE) == b"OK"
         yield cluster
@@ -109,7 +110,6 @@ def test_places_that_cannot_be_written(server, tmp_path):
     assert {each.name for each in tmp_path.iterdir()} == {"pipe", "file"}
 
 
-@pytest.mark.long
 def test_names_that_are_no_files(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name, text in {

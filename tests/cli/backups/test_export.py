@@ -13,6 +13,8 @@ import subprocess
 
 import pytest
 import redis
+from tests.support import running
+from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, error_of
 from tests.transfer.contents import keys_in, keys_of_server
@@ -58,8 +60,8 @@ def records_in(data):
     return list(read_records(io.BytesIO(data)))
 
 
-def test_cluster_goes_to_standard_output(quorate, servers, keys, tmp_path):
-    ended = quorate("export", servers, env={"TMPDIR": str(tmp_path)})
+def test_cluster_goes_to_standard_output(servers, keys, tmp_path):
+    ended = running.quorate("export", servers, env={"TMPDIR": str(tmp_path)})
     assert (ended.returncode, ended.stderr) == (0, b"")
     records = records_in(ended.stdout)
     assert keys_in(records) == keys
@@ -84,10 +86,10 @@ def test_file_is_private_compressed_and_replaced_only_by_force(quorate, backup, 
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_databases_and_patterns_choose_keys(quorate, cluster, backup):
+def test_databases_and_patterns_choose_keys(cluster, backup):
     choice = ("--db", 0, "--db", 3, "--match", "list s*", "--match", os.fsdecode(b"\xff*"))
     variables = {"QUORATE_SERVERS": cluster.servers[0]}
-    ended = quorate("export", "/dev/stdout", "--from", backup, *choice, env=variables)
+    ended = running.quorate("export", "/dev/stdout", "--from", backup, *choice, env=variables)
     assert sorted((record.database, record.key) for record in records_in(ended.stdout)) == [
         (0, b"list small"),
         (0, b"\xff\x00\r\n"),
@@ -154,7 +156,7 @@ def test_mistakes(quorate, tmp_path, arguments, status, message):
 def test_import_gives_another_cluster_the_same_data(quorate, servers, keys, tmp_path):
     path = tmp_path / "data.jsonl.gz"
     assert quorate("export", path, servers).returncode == 0
-    with LocalCluster.create(tmp_path / "other", nodes=1) as other:
+    with LocalCluster.create(tmp_path / "other", nodes=1, serve_options=QUICK_ELECTION) as other:
         other.start()
         asyncio.run(other.wait_until_serving())
         imported = quorate("import", path, "--servers", other.servers[0])

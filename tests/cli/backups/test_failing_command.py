@@ -24,6 +24,13 @@ from quorate.runtime.files.disk import DirectoryDisk
 
 NEW_CLUSTER = ("--cluster-id=new", "--client=127.0.0.1:1", "--peer=127.0.0.1:2")
 LONG_KEY = "k" * 64
+CAUSES = {
+    "secret": "ValueError",
+    "memory": "MemoryError",
+    "kill": "the process was killed, probably for lack of memory",
+    "hang": "it did not end within 5 s",
+}
+"""By the value with which the planted command fails."""
 
 
 @pytest.mark.parametrize(
@@ -70,18 +77,16 @@ def keys_in(exported):
 
 @pytest.mark.processes
 @pytest.mark.long
-def test_commands_that_raise_hang_or_are_killed_are_found_and_skipped(tmp_path):
-    ways = ("secret", "memory", "kill", "hang")
+@pytest.mark.parametrize(
+    "ways", [("secret", "memory", "kill"), pytest.param(tuple(CAUSES), marks=pytest.mark.soak)]
+)
+def test_commands_that_fail_are_found_and_skipped(tmp_path, ways):
     data = directory_with(tmp_path, *(f"SETRANGE k 0 {way}" for way in ways), "SET after 1")
     before = files_in(data)
     found = planted("verify", data, "--timeout=5")
-    causes = [line.partition("fails: ")[2] for line in found.stdout.decode().splitlines()[1:5]]
-    assert [cause.partition(" in ")[0] for cause in causes] == [
-        "ValueError",
-        "MemoryError",
-        "the process was killed, probably for lack of memory",
-        "it did not end within 5 s",
-    ]
+    lines = found.stdout.decode().splitlines()[1 : 1 + len(ways)]
+    causes = [line.partition("fails: ")[2] for line in lines]
+    assert [cause.partition(" in ")[0] for cause in causes] == [CAUSES[way] for way in ways]
     assert b"secret" not in found.stdout + found.stderr
     assert b"digest" not in found.stdout, "there may be no memory left for it"
     assert files_in(data) == before
@@ -91,6 +96,13 @@ def test_commands_that_raise_hang_or_are_killed_are_found_and_skipped(tmp_path):
     assert keys_in(planted("export", "--from", data)) == ["after", "before"]
     assert files_in(data / "old-1") == before
     assert not (data / "old-2").exists()
+
+
+@pytest.mark.processes
+@pytest.mark.long
+def test_a_command_that_hangs_is_found(tmp_path):
+    found = planted("verify", directory_with(tmp_path, "SETRANGE k 0 hang"), "--timeout=2")
+    assert b"5:1 (SETRANGE on 'k' in database 0) fails: it did not end within 2 s" in found.stdout
 
 
 @pytest.mark.processes

@@ -1,7 +1,8 @@
 """`quorate recover`: without --force-new-cluster it changes nothing."""
 
 import pytest
-from tests.support.running import error_of, quorate
+from tests.cli.in_process import quorate
+from tests.support.running import error_of
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
@@ -74,6 +75,7 @@ def test_force_makes_a_new_cluster(recover):
     assert shown[4].split() == ["2", "voter", "127.0.0.1:2", "127.0.0.1:1"]
 
 
+@pytest.mark.processes
 @pytest.mark.parametrize(
     ("client", "needs_it"), [("127.0.0.1:1", False), ("localhost:1", False), ("10.0.0.2:1", True)]
 )

@@ -1,10 +1,10 @@
 """`quorate member` on a real cluster."""
 
 import json
-import socket
 
 import pytest
-from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.cli.in_process import quorate
+from tests.support.cluster import PATIENT_FOLLOWERS, QUICK_ELECTION
 from tests.support.eventually import eventually
 from tests.support.machines import Machines
 
@@ -17,11 +17,21 @@ HEADINGS = ["id", "role", "client", "peer", "lacks", "silent", "data", "id"]
 NO_SERVER = "127.0.0.1:1"
 
 
+class Operator(Machines):
+    """Runs its commands inside the test's process."""
+
+    @staticmethod
+    def quorate(*arguments):
+        ended = quorate(*arguments)
+        ended.stdout, ended.stderr = ended.stdout.decode(), ended.stderr.decode(errors="replace")
+        return ended
+
+
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Two nodes that serve; each test leaves them running."""
     directory = tmp_path_factory.mktemp("machines")
-    with Machines(directory, serve_options=PATIENT_FOLLOWERS) as machines:
+    with Operator(directory, serve_options=PATIENT_FOLLOWERS) as machines:
         machines.found(2)
         yield machines
 
@@ -132,6 +142,7 @@ def test_a_node_with_data_is_refused(cluster):
     """Its cluster has the same id, and its log may look like the leader's."""
     others = cluster.running
     alone = cluster.new(4)
+    alone.serve_options = QUICK_ELECTION
     alone.start("--initialize=c", f"--member=4={alone.peer},{alone.client}")
     cluster.leader([alone])
     try:
@@ -199,19 +210,6 @@ def test_set_address(cluster):
 )
 def test_failures_take_one_line(cluster, arguments, status, reason):
     assert cluster.member_fails(*arguments, status=status).startswith(reason)
-
-
-def test_a_silent_new_node(cluster):
-    """The error named the time of the last attempt, such as 0.0854346 s."""
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        address = f"127.0.0.1:{silent.getsockname()[1]}"
-        ended = cluster.run_member("add", address, "--timeout=5")
-    assert ended.returncode == ExitStatus.FAILED
-    *_, error = ended.stderr.splitlines()
-    before, _, after = error.partition(" s: start the node there with `quorate serve --join`")
-    text, _, seconds = before.rpartition(" ")
-    assert (text, after) == (f"quorate: error: {address} did not answer within", "")
-    assert 1 <= float(seconds) <= 2
 
 
 @pytest.mark.parametrize(

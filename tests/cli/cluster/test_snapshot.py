@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 from tests.cli.fake_servers import fake_servers, status
-from tests.support.running import error_of, quorate
+from tests.cli.in_process import quorate
+from tests.support.running import error_of
 
 from quorate.protocol.status import SnapshotProgress
 from quorate.runtime.net.local_ports import free_ports
@@ -12,7 +13,6 @@ from quorate.runtime.net.local_ports import free_ports
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.long
 def test_snapshots_cover_what_was_applied(cluster, servers):
     quorate("put", servers, "k", "v")
     before = asyncio.run(cluster.statuses())
@@ -27,7 +27,6 @@ def test_snapshots_cover_what_was_applied(cluster, servers):
     assert quorate("snapshot", servers).returncode == 0, "it can be repeated"
 
 
-@pytest.mark.long
 def test_an_unreachable_node_stops_no_other(cluster):
     unused = f"127.0.0.1:{free_ports(1)[0]}"
     ended = quorate("snapshot", f"--servers={unused},{cluster.servers[0]}")

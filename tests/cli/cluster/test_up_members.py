@@ -7,7 +7,8 @@ import shutil
 import subprocess
 
 import pytest
-from tests.support.running import HANG_S, QUORATE, error_of, free_base_port, quorate, up
+from tests.cli.in_process import quorate
+from tests.support.running import HANG_S, QUORATE, error_of, free_base_port, up
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
@@ -38,7 +39,7 @@ def free_addresses():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.soak)])
 def test_joined_and_removed_members(tmp_path, serve, nodes):
     directory, new = tmp_path / "cluster", nodes + 1
     client, peer = free_addresses()
@@ -81,7 +82,7 @@ def test_joined_and_removed_members(tmp_path, serve, nodes):
 @pytest.mark.long
 def test_a_member_in_another_terminal(tmp_path, serve):
     client, peer = free_addresses()
-    with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as running:
         servers = running.wait_until_ready()
         own = ("--id", 4, "--data-dir", tmp_path / "4", "--client", client, "--peer", peer)
         serve(*own, "--join", servers)
@@ -100,11 +101,13 @@ def test_the_advice_after_data_loss_works(tmp_path, serve):
     with up("--dir", directory, "--base-port", free_base_port()) as running:
         running.wait_until_ready()
         running.stop()
+    assert json.loads((directory / "cluster.json").read_bytes())["initialized"] is True
     shutil.rmtree(directory / "node-2" / "data")
     with up("--dir", directory) as running:
         line = running.output.wait_for("node 2: ")
         assert line.startswith(f"node 2: not started, its data is not in {directory}. If the data")
         running.wait_until_ready()
+        assert not (directory / "node-2" / "data").exists()
         start, rejoin = re.findall(r"`(quorate [^`]*)`", line)[-2:]
         serve(*shlex.split(start)[2:])
         done = quorate(*shlex.split(rejoin)[1:])
@@ -114,7 +117,7 @@ def test_the_advice_after_data_loss_works(tmp_path, serve):
 
 @pytest.mark.long
 def test_all_data_is_lost(tmp_path):
-    with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as running:
         running.wait_until_ready()
         running.stop()
     for data in tmp_path.glob("node-*/data"):
@@ -126,7 +129,7 @@ def test_all_data_is_lost(tmp_path):
 
 @pytest.mark.long
 def test_a_second_up_is_refused(tmp_path):
-    with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as running:
         servers = running.wait_until_ready()
         ended = quorate("up", "--dir", tmp_path)
         assert ended.returncode == 1

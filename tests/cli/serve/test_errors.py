@@ -7,6 +7,7 @@ import sys
 
 import pytest
 import redis
+from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import eventually
 from tests.support.running import error_of, quorate
 
@@ -176,7 +177,6 @@ def test_errors_name_the_origin_of_a_value(node, tmp_path, monkeypatch):
     assert f"from the configuration file {config}" in text
 
 
-@pytest.mark.long
 def test_missing_and_unknown_options(node):
     assert "Missing option '--id'" in refusal("serve", status=2)
     assert "No such option" in refusal(*node.arguments, "--colour=red", status=2)
@@ -195,13 +195,13 @@ main()
 def test_data_of_a_later_level(node):
     later_release = [sys.executable, "-P", "-c", LATER_RELEASE]
     begun = subprocess.Popen(
-        [*later_release, *node.arguments, "--initialize=c", "--stop-with-stdin"],
+        [*later_release, *node.arguments, "--initialize=c", "--stop-with-stdin", *QUICK_ELECTION],
         stdin=subprocess.PIPE,
     )
     with begun, redis.Redis.from_url(f"redis://{node.client}", protocol=2) as client:
         eventually(lambda: is_answered(client), "the cluster has the later level")
         begun.stdin.close()
-    ended = quorate(*node.arguments)
+    ended = quorate(*node.arguments, *QUICK_ELECTION)
     assert ended.returncode == 1
     (*log, error) = ended.stderr.decode().splitlines()
     assert all(" INFO " in line for line in log)
@@ -232,7 +232,7 @@ def test_python_without_assertions(node):
 
 @pytest.fixture
 def single(tmp_path):
-    with LocalCluster.create(tmp_path / "one", nodes=1) as cluster:
+    with LocalCluster.create(tmp_path / "one", nodes=1, serve_options=QUICK_ELECTION) as cluster:
         yield cluster
 
 

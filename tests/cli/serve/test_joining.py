@@ -6,7 +6,8 @@ import subprocess
 import threading
 
 import pytest
-from tests.support.running import HANG_S, QUORATE, Lines, quorate
+from tests.cli.in_process import quorate
+from tests.support.running import HANG_S, QUORATE, Lines
 
 from quorate.runtime.net.local_ports import free_ports
 from quorate.tools.local_cluster.cluster import LocalCluster
@@ -101,7 +102,7 @@ def test_a_cluster_without_a_leader(join, tmp_path):
 
 @pytest.mark.long
 def test_a_cluster_that_starts_later(join, tmp_path):
-    with LocalCluster.create(tmp_path / "cluster") as cluster:
+    with LocalCluster.create(tmp_path / "cluster", nodes=1) as cluster:
         node = join(cluster.servers[0])
         node.log.wait_for("Asking on")
         cluster.start()

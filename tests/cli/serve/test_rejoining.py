@@ -6,8 +6,9 @@ import socket
 import subprocess
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
-from tests.support.running import HANG_S, QUORATE, error_of, quorate
+from tests.support.running import HANG_S, QUORATE, error_of
 
 from quorate.client.connection.ask import ask_status, ask_statuses, leader_among
 from quorate.raft.configuration import NodeId

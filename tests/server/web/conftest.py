@@ -5,7 +5,7 @@ from tests.server.web.site import port_of, running_cluster
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
     """A cluster of one node without a password, for all tests of a file."""
-    with running_cluster(tmp_path_factory.mktemp("single"), nodes=1, serve_options=()) as cluster:
+    with running_cluster(tmp_path_factory.mktemp("single"), nodes=1) as cluster:
         yield cluster
 
 

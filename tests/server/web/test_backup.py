@@ -6,10 +6,11 @@ import subprocess
 import tarfile
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.server.web.site import port_of
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE, error_of, quorate
+from tests.support.running import QUORATE, error_of
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.protocol.addresses import parse_address

@@ -4,8 +4,9 @@ import os
 import shutil
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
-from tests.support.running import error_of, quorate
+from tests.support.running import error_of
 from tests.tools.importing.random_writes import RandomWrites
 from tests.tools.importing.sources import before_each, running_source
 

@@ -1,8 +1,9 @@
 """An import into a cluster with a wrong date lost all keys with deadlines, and had status 0."""
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.support.cluster import Cluster
-from tests.support.running import error_of, quorate
+from tests.support.running import error_of
 from tests.tools.importing.sources import Client, Import, shifted_clock
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

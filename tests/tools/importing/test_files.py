@@ -5,9 +5,10 @@ import json
 import signal
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import eventually
-from tests.support.running import error_of, quorate
+from tests.support.running import error_of
 from tests.tools.importing.random_writes import RandomWrites
 from tests.tools.importing.sources import Import
 
