@@ -1,7 +1,7 @@
 """The compiled patterns of users mean what `glob_matches` does."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.kv.table.glob import glob_matches
@@ -12,7 +12,6 @@ def words(letters, longest):
     return st.lists(st.sampled_from(letters), max_size=longest).map(bytes)
 
 
-@settings(max_examples=300)
 @given(words(b"ab**?[[]^-\\\xff", 8), st.lists(words(b"aab*[]^-\\\n\xff", 4), min_size=8))
 def test_same_as_glob(pattern, keys):
     matches = compile_pattern(pattern)

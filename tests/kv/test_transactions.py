@@ -1,7 +1,7 @@
 """Transactions in the state machine: one instant, and no missed change of a watched key."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.like_redis.test_strings import commands, keys, run
 from tests.kv.server import Server
@@ -118,7 +118,6 @@ def fingerprint(server, key):
     return kind, value, server.read("PEXPIRETIME", key)
 
 
-@settings(max_examples=400)
 @given(
     before=st.lists(commands, max_size=6),
     key=keys,

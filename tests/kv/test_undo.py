@@ -122,7 +122,7 @@ def check_undo(kind, level, run, data):
         assert server.restored(snapshot).machine.digest() == digest
 
 
-@pytest.mark.parametrize("examples", [2, pytest.param(30, marks=pytest.mark.long)])
+@pytest.mark.parametrize("examples", [2, pytest.param(30, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", ON_TYPES)
 @pytest.mark.parametrize(("level", "run"), [(6, run_undone), (7, run_undone), (7, run_aborted)])
 def test_generated_commands_are_undone(kind, level, run, examples):

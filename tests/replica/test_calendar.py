@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.kv.examples import few_examples
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog, encoded
 
 from quorate.archive.replay import Replay
@@ -64,6 +65,7 @@ def observed(log):
 
 
 @ERRORS
+@few_examples
 @given(steps=st.lists(_STEP, max_size=12))
 def test_corrected_cluster_is_like_one_whose_date_was_always_right(error_ms, steps):
     wrong, right = DatedLog(clock_error_ms=error_ms), DatedLog()

@@ -1,6 +1,6 @@
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.codec.batch import (
@@ -316,7 +316,6 @@ batches = st.one_of(
 )
 
 
-@settings(max_examples=150)
 @given(
     entries=st.lists(st.tuples(st.integers(0, 60), batches), max_size=25),
     restarts=st.sets(st.integers(1, 25)),

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
+from tests.kv.examples import few_examples
 
 from quorate.codec.batch import OpenedSession, OpenSession, Submission
 from quorate.replica.sessions import FREED_PER_STEP, SessionTable
@@ -205,7 +206,7 @@ class Life(RuleBasedStateMachine):
 
 
 TestLife = Life.TestCase
-TestLife.settings = settings(max_examples=100, stateful_step_count=40)
+TestLife.settings = settings(few_examples, stateful_step_count=40)
 
 
 def test_old_table_is_freed_in_steps():

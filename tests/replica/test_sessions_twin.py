@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.codec.batch import (
@@ -181,7 +181,6 @@ steps = st.builds(
 
 
 @pytest.mark.long
-@settings(max_examples=300)
 @given(st.lists(steps, max_size=40))
 def test_sessions_equal_twin(steps):
     table, machine = SessionTable(LIMITS), Machine()
@@ -208,7 +207,6 @@ def test_sessions_equal_twin(steps):
         assert machine.executed == model.machine.executed
 
 
-@settings(max_examples=150)
 @given(owner=st.sampled_from([0, 1]), data=st.data())
 def test_repeated_write_takes_effect_once(owner, data):
     """An owner that keeps its window, over a log that duplicates and reorders its submissions."""

@@ -1,7 +1,7 @@
 """The commands that level 1 has too: there and at level 2, with equal replies."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.server import Server
 
@@ -124,7 +124,6 @@ def run_twin(twin, words):
 
 
 @pytest.mark.parametrize("level", [1, 2])
-@settings(max_examples=100)
 @given(steps=st.lists(st.tuples(writes, st.booleans()), max_size=30))
 def test_same_as_a_dict(level, steps):
     server, twin = Server(level, max_value_bytes=MAX_BYTES), {}

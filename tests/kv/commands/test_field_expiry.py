@@ -209,7 +209,7 @@ class Model:
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 20))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 20))]
 )
 def test_random_life_with_snapshots_under_way(server, seed):
     """A server that restores a snapshot and applies the later entries becomes equal."""

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, flat, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.geo import additions, commands
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
@@ -71,6 +72,7 @@ def test_each_destination_needs_the_right_to_write(text, written):
 
 @needs_redis(7, 2)
 class TestLikeRedis:
+    @few_examples
     @given(protocol=protocols, first=additions, calls=st.lists(commands, min_size=4, max_size=12))
     def test_generated_commands(self, redis, protocol, first, calls):
         both = Comparison(redis, protocol)
@@ -78,6 +80,7 @@ class TestLikeRedis:
             both.check(*words)
         both.check_data()
 
+    @few_examples
     @given(
         longitude=st.floats(-180, 180) | st.sampled_from([-180, 180]),
         latitude=st.floats(-85, 85) | st.sampled_from([-MAX_LATITUDE, 70, MAX_LATITUDE]),

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
+from tests.kv.examples import few_examples
 from tests.kv.server import Server
 
 from quorate.kv.data.keyspace import FREED_PER_STEP
@@ -164,7 +165,7 @@ class Life(RuleBasedStateMachine):
 
 
 TestLife = Life.TestCase
-TestLife.settings = settings(max_examples=60, stateful_step_count=30)
+TestLife.settings = settings(few_examples, stateful_step_count=30)
 
 
 @pytest.mark.parametrize("read_before", range(0, 12, 2))

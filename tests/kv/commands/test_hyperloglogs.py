@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.hyperloglogs import commands
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
@@ -111,6 +112,7 @@ def test_any_string_is_accepted_or_left_unchanged(body, words):
 @needs_redis(7, 2)
 class TestLikeRedis:
     @pytest.mark.long
+    @few_examples
     @given(protocol=protocols, calls=st.lists(commands, min_size=3, max_size=10))
     def test_generated_commands(self, redis, protocol, calls):
         both = Comparison(redis, protocol)

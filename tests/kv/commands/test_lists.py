@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.lists import commands, numeric_sorts, pushes
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
@@ -38,6 +39,7 @@ def with_list(*elements, **limits):
 
 
 @needs_redis(7, 2)
+@few_examples
 @given(
     protocols,
     st.lists(pushes, min_size=2, max_size=4),

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, flat, protocols
+from tests.kv.examples import few_examples
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
 
@@ -23,6 +24,7 @@ endings = st.sampled_from([*[()] * 12, "BY", "GET", "STORE", ("LIMIT", "x"), ("B
 
 
 @needs_redis(7, 2)
+@few_examples
 @given(
     protocols,
     st.sampled_from(["RPUSH", "SADD", "ZADD"]),

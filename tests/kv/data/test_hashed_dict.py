@@ -8,6 +8,7 @@ from zlib import crc32
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from tests.kv.examples import few_examples
 
 from quorate.kv.data import hashed_dict
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, LAST_TAKEN, HashedDict
@@ -135,4 +136,4 @@ class Life(RuleBasedStateMachine):
 
 
 TestLife = Life.TestCase
-TestLife.settings = settings(max_examples=30, stateful_step_count=25)
+TestLife.settings = settings(few_examples, stateful_step_count=25)

@@ -4,6 +4,7 @@ import tracemalloc
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.kv.examples import few_examples
 
 from quorate.kv.data.list_value import List
 
@@ -13,6 +14,7 @@ changes = st.tuples(
 )
 
 
+@few_examples
 @given(st.lists(changes, min_size=5, max_size=25))
 def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes):
     ours, twin = List(), []

@@ -2,6 +2,7 @@
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.kv.examples import few_examples
 
 from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score_of
 
@@ -25,6 +26,7 @@ def assert_equal(value, twin):
     assert value.content_bytes == sum(map(len, twin))
 
 
+@few_examples
 @given(st.sampled_from([0, 32, 128, 600]), st.lists(changes), scores, members)
 def test_it_changes_like_its_twin_while_a_walk_and_a_copy_do_not(size, steps, score, member):
     first = {b"%d" % number: number % 5 - 2.0 for number in range(size)}

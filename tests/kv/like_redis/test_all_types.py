@@ -1,8 +1,9 @@
 """Generated commands on all types, on the same keys and mixed in transactions, beside Redis."""
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
 from tests.kv.redis_server import needs_redis
 
@@ -25,7 +26,7 @@ beginnings = st.sampled_from(
 
 
 @needs_redis(7, 4)
-@settings(deadline=None)
+@few_examples
 @given(
     protocol=protocols,
     first=st.dictionaries(keys, beginnings, min_size=2),

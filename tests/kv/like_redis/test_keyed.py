@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated import hashes, sets
 from tests.kv.redis_server import needs_redis
 
@@ -22,6 +23,7 @@ _STARTS = {
 
 
 @pytest.mark.parametrize("family", _STARTS, ids=["hashes", "sets"])
+@few_examples
 @given(data=st.data(), protocol=protocols, has_string=st.booleans())
 def test_generated_commands(redis, family, data, protocol, has_string):
     both = Comparison(redis, protocol)

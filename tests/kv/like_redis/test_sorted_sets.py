@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
+from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.sorted_sets import additions, commands, equal_scores
 from tests.kv.redis_server import needs_redis
 
@@ -17,6 +18,7 @@ others = st.one_of(
 )
 
 
+@few_examples
 @given(
     protocols,
     st.tuples(additions, additions, additions, equal_scores),

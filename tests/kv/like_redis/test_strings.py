@@ -3,7 +3,7 @@
 import time
 
 import hiredis
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import call, flat
 from tests.kv.redis_server import VERSION, needs_redis
@@ -153,7 +153,6 @@ def same(name, ours, theirs):
     return ours == theirs
 
 
-@settings(max_examples=500, deadline=None)
 @given(steps=st.lists(commands, max_size=12))
 def test_same_replies_and_data(redis, steps):
     redis.execute("FLUSHALL")

@@ -66,7 +66,7 @@ def agree(name, ours, theirs):
 @pytest.mark.skipif(
     platform.machine() != "x86_64", reason="Redis's results depend on the processor"
 )
-@pytest.mark.parametrize("count", [40, pytest.param(600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [15, pytest.param(600, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", SIGNATURES)
 def test_generated_calls_give_what_redis_gives(redis, name, count):
     random = Random(f"{name} {count}")

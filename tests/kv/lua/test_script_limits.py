@@ -106,8 +106,8 @@ def test_job_of_a_megabyte_is_taken():
     [
         ("PROMOTE", 1_000),
         pytest.param("CLEAN", 10_000, marks=pytest.mark.long),
-        pytest.param("REQUEUE", 10_000, marks=pytest.mark.long),
-        pytest.param("MIGRATE", 20_000, marks=pytest.mark.long),
+        pytest.param("REQUEUE", 10_000, marks=pytest.mark.soak),
+        pytest.param("MIGRATE", 20_000, marks=pytest.mark.soak),
     ],
 )
 def test_backlog_of_a_queue_fits_a_small_node(name, count):

@@ -1,0 +1,6 @@
+"""Settings of Hypothesis for tests with dear examples."""
+
+from hypothesis import settings
+
+few_examples = settings(max_examples=settings().max_examples // 4)
+"""A quarter of those of the profile: 25 in `make test`, and 500 in `make soak`."""
