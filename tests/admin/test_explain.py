@@ -401,8 +401,8 @@ def test_only_a_learner_answers():
 
 
 def test_nodes_out_of_reach_from_here():
-    troubles = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
-    lines, serves = explanation([status(2, leader=1)], troubles)
+    errors = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
+    lines, serves = explanation([status(2, leader=1)], errors)
     assert serves is True
     assert lines == [
         "node 1 leads term 5, according to node 2",
@@ -487,8 +487,8 @@ def test_a_node_that_sheds_its_clients_is_named_before_it_has_a_finding():
 
 def test_voters_that_hang_are_named_when_there_is_no_leader():
     """Their connections stay open, so the only advice was to try again in a second."""
-    troubles = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
-    lines, serves = explanation([status(2, links=(*LINK_TO_1, *CUT))], troubles)
+    errors = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
+    lines, serves = explanation([status(2, links=(*LINK_TO_1, *CUT))], errors)
     assert not serves
     (line,) = (line for line in lines if "hangs" in line)
     assert line.startswith("node 1 is connected to other nodes, but does not answer this machine")

@@ -7,14 +7,14 @@ import pytest
 from quorate.admin.errors import CommandFailure
 from quorate.cli.bench.command import bench
 from quorate.cli.bench.disk import meaning_of
-from quorate.cli.bench.plan import Shape, make_plan
-from quorate.cli.bench.results import MAX_ERROR_KINDS, LoadResult, Tally, format_row, notes_on
+from quorate.cli.bench.plan import LoadShape, make_plan
+from quorate.cli.bench.results import MAX_ERROR_KINDS, LoadResult, LoadTally, format_row, notes_on
 from quorate.tools.bench.disk import SyncSpeed
 from quorate.tools.bench.latencies import Percentiles
 
 SERVERS = "--servers 127.0.0.1:7499"
 RESULT = LoadResult(
-    load=Shape("SET", 1, 1, 100),
+    load=LoadShape("SET", 1, 1, 100),
     servers=[],
     seconds=1,
     succeeded=100,
@@ -72,7 +72,7 @@ def test_errors_and_limits_are_noted():
 
 
 def test_many_kinds_of_errors_are_all_counted():
-    tally = Tally()
+    tally = LoadTally()
     for number in range(100):
         tally.failed(f"ERR {number}", 2)
     assert (len(tally.errors), tally.errors.total()) == (MAX_ERROR_KINDS + 1, 200)

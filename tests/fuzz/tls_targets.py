@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.fuzz.choices import Choices
 
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.runtime.tls.contexts import TlsContexts, load_contexts
 from quorate.runtime.tls.session import RECORD_BYTES, TlsSession, describe_failure
 from quorate.runtime.tls_settings import CertificateError, TlsFiles, TlsSettings
@@ -36,7 +36,7 @@ def _files() -> TlsFiles:
     """Returns all files of node 1. They last as long as the process."""
     folder = Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, folder)
-    authority = Authority.create(folder)
+    authority = CertificateAuthority.create(folder)
     authority.issue_node("c", 1, ["db1"])
     authority.issue("client")
     authority.revoke("client")

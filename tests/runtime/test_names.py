@@ -100,7 +100,7 @@ def test_an_address_needs_no_look_up(find, monkeypatch, address):
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     found = find(address)
     assert texts(found) == [address]
-    assert not found.trouble
+    assert not found.problem
 
 
 def test_a_look_up_times_out(find, resolver, name):
@@ -122,13 +122,13 @@ def test_the_last_good_answer_is_kept(find, resolver, name):
     resolver.answers[name] = socket.gaierror(socket.EAI_AGAIN, "try again")
     found = find(name)
     assert texts(found) == ["192.0.2.1"]
-    assert found.trouble == f"the name {name} cannot be looked up: try again"
+    assert found.problem == f"the name {name} cannot be looked up: try again"
     resolver.silent.add(name)
     began = time.perf_counter()
     found = find(name)
     assert PATIENCE_S <= time.perf_counter() - began < 10
     assert texts(found) == ["192.0.2.1"]
-    assert "no answer in time" in found.trouble
+    assert "no answer in time" in found.problem
 
 
 def test_a_late_answer_serves_the_next_call(find, resolver, name):

@@ -19,7 +19,7 @@ from benchmarks.harness.systems.system import (
 from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 
 class Redis(System):
@@ -70,7 +70,7 @@ class SecureRedis(Redis):
     name = "Redis alone with TLS"
 
     def _prepare_port(self, port: int) -> list[str]:
-        authority = Authority.create(self.directory / "tls")
+        authority = CertificateAuthority.create(self.directory / "tls")
         own = authority.issue("redis", hosts=[LOOPBACK])
         self.ca = authority.ca
         self.access = Access(password="benchmark", tls=client_context(self.ca))

@@ -1,4 +1,4 @@
-"""The client's side of `QUORATE.BACKUP`, for `quorate backup` and for the page."""
+"""The client's side of `QUORATE.BACKUP`, for `quorate backup` and for the web console."""
 
 import asyncio
 import math
@@ -69,8 +69,8 @@ async def prepare_backup(
         on_progress: called with each step before the last.
 
     Raises:
-        BackupRefusedError: see there.
-        BackupStalledError: see there.
+        BackupRefusedError: the node has answered with an error.
+        BackupStalledError: its snapshot does not advance.
         ProtocolError: the replies are not those of a node.
     """
     now = asyncio.get_running_loop().time
@@ -93,7 +93,7 @@ async def backup_pieces(channel: CommandChannel, size: int, *, window: int) -> A
     """Yields the bytes of a backup that is ready, with `window` pieces requested at a time.
 
     Raises:
-        BackupRefusedError: see there.
+        BackupRefusedError: the node has answered with an error.
         ProtocolError: the replies are not those of a node.
     """
     count, requested = math.ceil(size / PIECE_BYTES), 0

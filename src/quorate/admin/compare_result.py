@@ -36,7 +36,7 @@ class RoundResult:
         self._statuses: dict[int, NodeStatus] = {}
 
     def update(self, statuses: Sequence[NodeStatus], leader: NodeStatus | None) -> None:
-        """Takes in the present statuses."""
+        """Notes the present statuses."""
         if leader is not None:
             self._members = leader.members
         self._statuses = {

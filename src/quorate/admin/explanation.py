@@ -19,11 +19,11 @@ _RECOVERY_ADVICE = (
     "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
     "data of one survivor"
 )
-_NO_TROUBLES: Mapping[str, str] = MappingProxyType({})
+_NO_ERRORS: Mapping[str, str] = MappingProxyType({})
 
 
 def explanation(
-    statuses: Sequence[NodeStatus], troubles: Mapping[str, str] = _NO_TROUBLES
+    statuses: Sequence[NodeStatus], errors: Mapping[str, str] = _NO_ERRORS
 ) -> tuple[list[str], bool]:
     """Returns the lines to print, and whether the cluster serves.
 
@@ -32,12 +32,12 @@ def explanation(
 
     Args:
         statuses: of the nodes that have answered.
-        troubles: why the other nodes have not answered, by their client addresses.
+        errors: why the other nodes have not answered, by their client addresses.
     """
     if not statuses:
         text = "none of these nodes answers: start them, check the network, or correct --servers"
-        lines = [text, *(f"  {trouble}" for trouble in troubles.values())]
-        if any("did not answer" in trouble for trouble in troubles.values()):
+        lines = [text, *(f"  {error}" for error in errors.values())]
+        if any("did not answer" in error for error in errors.values()):
             lines.append("a node that runs and does not answer may wait for a disk that hangs")
         return lines, False
     leader = leader_among(statuses)
@@ -68,16 +68,16 @@ def explanation(
         may_serve = bool(running - answering) or any(map(_can_serve, members))
         serves = may_serve and not _has_stalled(leader)
     else:
-        lines = _describe_outage(newest, members, non_members, leader, troubles)
+        lines = _describe_outage(newest, members, non_members, leader, errors)
         lines += [each.line for each in found]
-        return [*lines, *_unreachable_from_here(newest, troubles, answering)], False
+        return [*lines, *_unreachable_from_here(newest, errors, answering)], False
     lines += [
         f"node {status.id} sends its clients away until it has caught up"
         for status in members
         if status.obstacle == "unconfirmed" and _can_serve(status)  # else a finding says why
     ]
     lines += [_describe_non_member(status, newest) for status in non_members]
-    lines += _unreachable_from_here(newest, troubles, running)
+    lines += _unreachable_from_here(newest, errors, running)
     if len(lines) == 1 and follower is None:
         lines = [f"{lines[0]}: nothing is wrong"]
     return lines, serves
@@ -124,12 +124,12 @@ def _follower_of_unreachable_leader(
 
 
 def _unreachable_from_here(
-    newest: NodeStatus, troubles: Mapping[str, str], running: Collection[int | None]
+    newest: NodeStatus, errors: Mapping[str, str], running: Collection[int | None]
 ) -> list[str]:
     return [
-        f"this machine cannot reach node {member.id}: {troubles[member.client_address]}"
+        f"this machine cannot reach node {member.id}: {errors[member.client_address]}"
         for member in newest.members
-        if member.client_address in troubles and member.id in running
+        if member.client_address in errors and member.id in running
     ]
 
 
@@ -180,7 +180,7 @@ def _describe_outage(
     members: Sequence[NodeStatus],
     non_members: Sequence[NodeStatus],
     leader: NodeStatus | None,
-    troubles: Mapping[str, str],
+    errors: Mapping[str, str],
 ) -> list[str]:
     voters = {member.id: member for member in newest.members if member.votes}
     answering = {status.id: status for status in members if status.id in voters}
@@ -190,14 +190,14 @@ def _describe_outage(
     running = {link.to for status in members for link in status.links if link.is_up} & voters.keys()
     running -= answering.keys() | wiped.keys()
     other_lines += [
-        f"node {node} is connected to other nodes, but does not answer this machine ({trouble}): "
+        f"node {node} is connected to other nodes, but does not answer this machine ({error}): "
         "see in its log whether its process or its disk hangs"
         for node in sorted(running)
-        if "did not answer" in (trouble := troubles.get(voters[node].client_address, ""))
+        if "did not answer" in (error := errors.get(voters[node].client_address, ""))
     ]
     silent = [m for m in voters.values() if m.id not in {*answering, *wiped, *running}]
     needed = len(voters) // 2 + 1
-    is_cut = any(_is_cut_off(member, members, troubles) for member in silent)
+    is_cut = any(_is_cut_off(member, members, errors) for member in silent)
     if leader is not None:
         lines = [f"node {leader.id} leads term {leader.term}, but a majority does not answer it"]
     elif len(answering) < needed and (is_cut or running):  # the other voters may have a leader
@@ -275,14 +275,14 @@ def _reachable_from(status: NodeStatus, voters: Collection[int]) -> set[int]:
 
 
 def _is_cut_off(
-    member: MemberStatus, members: Sequence[NodeStatus], troubles: Mapping[str, str]
+    member: MemberStatus, members: Sequence[NodeStatus], errors: Mapping[str, str]
 ) -> bool:
     """Whether nothing at all answers at a member's addresses, as when the network is cut.
 
     If its machine runs and only the node does not, connections are refused.
     """
     reasons = [link.trouble for status in members for link in status.links if link.to == member.id]
-    reasons.append(troubles.get(member.client_address, ""))
+    reasons.append(errors.get(member.client_address, ""))
     return any(reasons) and not any(map(is_connection_refused, reasons))
 
 

@@ -14,7 +14,7 @@ from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
 from quorate.replica.failures import ApplyError, Place
 
-PAGE = "docs/operate/failing-command.md"
+GUIDE = "docs/operate/failing-command.md"
 _SHOWN = 5
 _SHOWN_KEY_BYTES = 64
 
@@ -32,7 +32,7 @@ def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
     return (
         f"{describe_failure(error.place, error.command, error.cause)}. It stands in the log at "
         f"index {error.place.entry}, position {error.place.position}, so this node may fail again "
-        f"at each start. No data is lost. If it stops a majority, follow {PAGE}: stop all nodes, "
+        f"at each start. No data is lost. If it stops a majority, follow {GUIDE}: stop all nodes, "
         f"and run `{recover_command(data_dir, node, [error.place])}`"
     )
 

@@ -18,11 +18,11 @@ class Survey(NamedTuple):
 
     Attributes:
         statuses: of the nodes that have answered, ordered by id.
-        troubles: why this machine cannot reach the other nodes, by their addresses.
+        errors: why this machine cannot reach the other nodes, by their addresses.
     """
 
     statuses: list[NodeStatus]
-    troubles: dict[str, str]
+    errors: dict[str, str]
 
 
 async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) -> Survey:
@@ -38,7 +38,7 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
     """
     found: dict[str, NodeStatus] = {}
     reachable: list[str] = []
-    troubles: dict[str, str] = {}
+    errors: dict[str, str] = {}
     asked: set[str] = set()
     to_ask = set(servers)
     cluster: ClusterIdentity | None = None
@@ -50,18 +50,18 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
         cluster = cluster or common_cluster(statuses_in(answers))
         for server, answer in zip(in_order, answers, strict=True):
             if isinstance(answer, NoAnswerError):
-                troubles[server] = str(answer)
+                errors[server] = str(answer)
             elif only_cluster(cluster, [answer]):
                 reachable.append(server)
                 found[answer.data_id] = answer
         asked |= to_ask
-        unreachable = {m.id for m in _missing(found) if m.client_address in troubles}
+        unreachable = {m.id for m in _missing(found) if m.client_address in errors}
         forwarded = await ask_through(
             reachable, sorted(unreachable), timeout_s=timeout_s, access=access
         )
         found |= {status.data_id: status for status in only_cluster(cluster, forwarded)}
         to_ask = {member.client_address for member in _missing(found)} - asked
-    return Survey(sorted(found.values(), key=lambda status: (status.id, status.data_id)), troubles)
+    return Survey(sorted(found.values(), key=lambda status: (status.id, status.data_id)), errors)
 
 
 def _missing(found: Mapping[str, NodeStatus]) -> list[MemberStatus]:

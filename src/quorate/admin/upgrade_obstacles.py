@@ -22,12 +22,12 @@ class MemberState(NamedTuple):
     Attributes:
         member: as the leader knows it; without a leader, as the best informed node does.
         status: its own answer; None if there is none.
-        trouble: why the cluster cannot rely on it, in a few words; empty if it can.
+        problem: why the cluster cannot rely on it, in a few words; empty if it can.
     """
 
     member: MemberStatus
     status: NodeStatus | None
-    trouble: str
+    problem: str
 
 
 def same_leader(earlier: Survey, later: Survey) -> bool:
@@ -47,12 +47,12 @@ def member_states(earlier: Survey, later: Survey) -> list[MemberState]:
     for member in sorted(informed.members if informed else (), key=lambda member: member.id):
         status = next((each for each in later.statuses if _is_of(member, each)), None)
         if status is not None:
-            trouble = _trouble(member, status, leader, goal)
+            problem = _trouble(member, status, leader, goal)
         elif any(each.id == member.id for each in later.statuses):
-            trouble = "has lost its data"
+            problem = "has lost its data"
         else:
-            trouble = "does not answer"
-        states.append(MemberState(member, status, trouble))
+            problem = "does not answer"
+        states.append(MemberState(member, status, problem))
     return states
 
 
@@ -107,7 +107,7 @@ def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
         return [f"node {leader.id} has only just become the leader"]
     states = member_states(earlier, later)
     needed = [state for state in states if state.member.votes and state.member.id != stopped]
-    found = [describe_error(state, later) for state in needed if state.trouble]
+    found = [describe_error(state, later) for state in needed if state.problem]
     if leader.commit_index < goal.last_index:
         found.append(f"the leader has not committed its entry {goal.last_index}: {_EXPLAIN}")
     found += _changes_under_way(leader)
@@ -138,12 +138,12 @@ def _against_failover(status: NodeStatus) -> FindingStatus | None:
 def describe_error(state: MemberState, seen: Survey) -> str:
     """Says what is wrong with a member, and what to do."""
     member = state.member
-    text = f"node {member.id} {state.trouble}"
+    text = f"node {member.id} {state.problem}"
     if state.status is not None:
         if finding := _against_failover(state.status):
             return SharedFinding(finding, (member.id,)).line
         return text if member.is_in_touch is not False else f"{text}: {_EXPLAIN}"
-    reason = seen.troubles.get(member.client_address)
+    reason = seen.errors.get(member.client_address)
     if reason is None:
         return f"{text}: {_EXPLAIN}"
     return (
@@ -168,7 +168,7 @@ def _changes_under_way(leader: NodeStatus) -> Iterator[str]:
 
 def _broken_links(voters: list[MemberState]) -> Iterator[str]:
     """Followers need no connection to each other, until they have to elect a leader."""
-    working = {s.member.id: s.status for s in voters if s.status is not None and not s.trouble}
+    working = {s.member.id: s.status for s in voters if s.status is not None and not s.problem}
     for node, status in working.items():
         for link in status.links:
             if link.to in working and not link.is_up:

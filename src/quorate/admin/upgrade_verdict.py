@@ -52,7 +52,7 @@ class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
     state: str
 
 
-class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+class UpgradeVerdict(msgspec.Struct, frozen=True, kw_only=True):
     """The answer of `quorate upgrade --check`.
 
     Attributes:
@@ -77,7 +77,9 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     members: list[MemberReport]
 
 
-def judge(earlier: Survey, later: Survey, release: Release, node: int | None = None) -> Verdict:
+def judge(
+    earlier: Survey, later: Survey, release: Release, node: int | None = None
+) -> UpgradeVerdict:
     """Judges the next step, or the restart of one member.
 
     Args:
@@ -111,7 +113,7 @@ def judge(earlier: Survey, later: Survey, release: Release, node: int | None = N
         found = obstacles(earlier, later, None) or _unconfirmed(states, later, members)
     blocking, others = sort_findings(states, node)
     found = list(dict.fromkeys([*found, *blocking]))
-    return Verdict(
+    return UpgradeVerdict(
         is_safe=not found,
         step=step,
         node=node,
@@ -138,7 +140,7 @@ def _report(state: MemberState, leader: NodeStatus | None, release: Release) -> 
         version=None if status is None else status.version,
         latest_level=None if status is None else status.latest_level,
         release=None if status is None else _compare(status, release),
-        state=state.trouble or "ready",
+        state=state.problem or "ready",
     )
 
 
@@ -191,7 +193,7 @@ def _other_draft(states: Sequence[MemberState], release: Release) -> list[str]:
 def _next_node(members: Sequence[MemberReport]) -> int | None:
     """The leader comes last, so that the cluster changes its leader only once.
 
-    A voter in trouble comes first: no other can be stopped while that lasts.
+    A voter in problem comes first: no other can be stopped while that lasts.
     """
     waiting = [member for member in members if member.release == "earlier"]
     waiting.sort(key=lambda m: (m.role == "leader", m.state == "ready", m.role == "learner"))
@@ -217,7 +219,7 @@ def _unconfirmed(
     level = offered_level(members)
     found = []
     for state, member in zip(states, members, strict=True):
-        if state.trouble:
+        if state.problem:
             found.append(describe_error(state, seen))
         elif member.latest_level != level:
             found.append(

@@ -24,7 +24,7 @@ class TlsFiles(NamedTuple):
 
 
 class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """TLS of a node. All files are in PEM format, and are read anew when they change.
+    """TLS of a node. All files are in PEM format, and are read again when they change.
 
     Attributes:
         directory: has the files that are not named: `ca.crt`, `node-ID.crt`, `node-ID.key`, and

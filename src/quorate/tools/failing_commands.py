@@ -2,7 +2,7 @@
 
 A command may raise an exception, take all memory, or never end. Only the first would leave a
 process that can tell which command it was, and none leaves a state that can be used. So a child
-notes in shared memory which command it is applying, and after a failure another child begins anew
+notes in shared memory which command it is applying, and after a failure another child begins again
 and skips that one. The kernel ends a child that takes too long: a handler in Python would not run
 inside compiled code.
 """
@@ -39,7 +39,7 @@ class FailedCommand(NamedTuple):
 
 def try_replay(
     data: NodeData,
-    moment: PointInTime,
+    point: PointInTime,
     skipped: Collection[Place],
     describe: Callable[[Replay], ResultT],
     *,
@@ -49,9 +49,9 @@ def try_replay(
 
     Args:
         data: the directory.
-        moment: up to which it is replayed.
+        point: up to which it is replayed.
         skipped: commands that are not executed.
-        describe: is called in the child with the state at that moment.
+        describe: is called in the child with the state at that point in time.
         timeout_s: a command that takes longer has failed.
 
     Returns:
@@ -63,7 +63,7 @@ def try_replay(
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)
     with closing(mmap.mmap(-1, _PLACE.size)) as shared, receiver, sender:
-        arguments = (data, moment, skipped, describe, timeout_s, shared, sender)
+        arguments = (data, point, skipped, describe, timeout_s, shared, sender)
         child = context.Process(target=_replay, args=arguments)
         child.start()
         try:
@@ -98,7 +98,7 @@ def _why_it_ended(status: int, place: Place, timeout_s: float) -> FailedCommand 
 
 def _replay(
     data: NodeData,
-    moment: PointInTime,
+    point: PointInTime,
     skipped: Collection[Place],
     describe: Callable[[Replay], object],
     timeout_s: float,
@@ -119,7 +119,7 @@ def _replay(
         return reply
 
     try:
-        sender.send(describe(data.replay(moment, intercept)))
+        sender.send(describe(data.replay(point, intercept)))
     except ApplyError as error:
         sender.send(FailedCommand(error.place, error.cause))
     except (ArchiveError, StorageError) as error:

@@ -23,7 +23,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.runtime.net.local_ports import LOOPBACK
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.stores.s3 import PART_BYTES
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.storage.readables import ReadableBytes
 
 __all__ = ["bucket", "minio"]
@@ -180,7 +180,7 @@ def test_store_goes_on_after_an_outage(bucket):
 
 
 def test_tls_needs_the_authority(tmp_path, monkeypatch):
-    authority = Authority.create(tmp_path / "certs")
+    authority = CertificateAuthority.create(tmp_path / "certs")
     authority.issue("public", hosts=[LOOPBACK])
     (tmp_path / "certs/public.key").rename(tmp_path / "certs/private.key")
     with Minio(tmp_path, authority=authority.ca) as server:

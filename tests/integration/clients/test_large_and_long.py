@@ -7,7 +7,7 @@ from tests.integration.security.test_tls import found
 
 from quorate import Clerk, ClerkSettings
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -15,7 +15,7 @@ LONG_SCRIPT = "for i = 1, 4e7 do end return redis.call('INCR', KEYS[1])"
 
 
 def test_a_whole_pipeline_over_tls_is_executed_once(machines, tmp_path):
-    authority = Authority.create(tmp_path / "certs")
+    authority = CertificateAuthority.create(tmp_path / "certs")
     (node,) = found(machines, authority, 1, "--command-timeout-s=60")
     page = b"x" * 20_000
     with redis.Redis(

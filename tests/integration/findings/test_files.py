@@ -9,7 +9,7 @@ from tests.support.eventually import eventually
 
 from quorate.client.connection.access import Access, client_context
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -30,7 +30,7 @@ def problem_of(node, text):
 
 
 def test_bad_renewal_and_expiry(machines, tmp_path):
-    authority = Authority.create(tmp_path / "tls")
+    authority = CertificateAuthority.create(tmp_path / "tls")
     (node,) = found(machines, authority, 1)
     observer = Observer(node.client, lambda: node.log, (f"--ca={authority.ca}",))
     shutil.copy(authority.issue("other").key, authority.directory / "node-1.key")
@@ -48,7 +48,10 @@ def test_bad_renewal_and_expiry(machines, tmp_path):
 
 def test_authority_that_another_node_does_not_know(machines, tmp_path):
     """The open links went on, and the next restart of either node would have cut it off."""
-    old, new = Authority.create(tmp_path / "old"), Authority.create(tmp_path / "new")
+    old, new = (
+        CertificateAuthority.create(tmp_path / "old"),
+        CertificateAuthority.create(tmp_path / "new"),
+    )
     nodes = [machines.new(1), machines.new(2)]
     members = [f"--member={m.node}={m.peer},{m.client}" for m in nodes]
     both = tmp_path / "both.crt"
@@ -126,7 +129,7 @@ def test_files_that_are_taken_from_under_the_node(machines, tmp_path):
 
 def test_node_is_healed_after_the_password_has_changed(machines, tmp_path):
     """It asked for the members with the password of its start, and so refused its leader."""
-    authority, password = Authority.create(tmp_path / "tls"), tmp_path / "password"
+    authority, password = CertificateAuthority.create(tmp_path / "tls"), tmp_path / "password"
     password.write_text("first-secret")
     nodes = [machines.new(node) for node in (1, 2, 3)]
     members = [f"--member={m.node}={m.peer},{m.client}" for m in nodes]

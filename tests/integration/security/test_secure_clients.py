@@ -19,7 +19,7 @@ from quorate import AsyncClerk, AuthenticationError, Clerk, NoPermissionError, T
 from quorate.cli.shell.session import NoServerError, Session
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
@@ -122,7 +122,7 @@ def test_node_that_asks_for_certificates(tmp_path):
     with serving(tmp_path, nodes=1, secure=True, serve_options=["--tls-auth-clients"]) as strict:
         ca = strict.tls_dir / "ca.crt"
         both_clerks_raise(TlsError, "asks for a certificate", strict.servers, ca=ca)
-        cert, key, _ = Authority.create(tmp_path / "other").issue("client")
+        cert, key, _ = CertificateAuthority.create(tmp_path / "other").issue("client")
         both_clerks_raise(TlsError, "does not trust", strict.servers, ca=ca, cert=cert, key=key)
         assert run(strict, "put k v").stdout == b"OK\n"
 
@@ -191,7 +191,7 @@ def test_wrong_login(cluster, line, password, status, advice):
 @pytest.mark.long
 def test_a_node_without_a_majority_answers_its_administrator(tmp_path):
     with serving(tmp_path, secure=True) as cluster:
-        Authority(cluster.tls_dir).renew("node-1", days=29)
+        CertificateAuthority(cluster.tls_dir).renew("node-1", days=29)
         cluster.kill(*cluster.running)
         cluster.start_node(1)
         eventually(lambda: any(asyncio.run(cluster.statuses())), "the node answers")
@@ -207,7 +207,7 @@ def test_new_node_knows_only_the_default_user(cluster, tmp_path):
     """The command waited for a minute, and advised to start the node that was running."""
     set_user(cluster, "operator on >secret +@quorate")
     folder = cluster.tls_dir
-    Authority(folder).issue_node(cluster.cluster_id, 4, [LOOPBACK])
+    CertificateAuthority(folder).issue_node(cluster.cluster_id, 4, [LOOPBACK])
     client, peer = (f"{LOOPBACK}:{port}" for port in free_ports(2))
     serve = f"serve --id 4 --join {cluster.servers[0]} --client {client} --peer {peer}".split()
     serve += ["--data-dir", tmp_path, "--tls-dir", folder, "--stop-with-stdin"]

@@ -12,7 +12,7 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.connection.access import Access, client_context
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -21,7 +21,7 @@ SECRETS = (KEY.encode(), VALUE, PASSWORD.encode())
 
 @pytest.fixture
 def authority(tmp_path):
-    return Authority.create(tmp_path / "certs")
+    return CertificateAuthority.create(tmp_path / "certs")
 
 
 @pytest.fixture

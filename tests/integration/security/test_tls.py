@@ -15,7 +15,7 @@ from tests.support.machines import Machines
 from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import parse_status
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
 
 pytestmark = pytest.mark.processes
@@ -39,7 +39,7 @@ def connect(machine, tls=None):
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
-    return Authority.create(tmp_path_factory.mktemp("certs"))
+    return CertificateAuthority.create(tmp_path_factory.mktemp("certs"))
 
 
 @pytest.fixture(scope="module")
@@ -119,7 +119,7 @@ def test_bad_files_leave_the_former_ones_in_use(node, authority):
 
 @pytest.mark.long
 def test_certificates_of_clients(machines, tmp_path):
-    authority = Authority.create(tmp_path / "certs")
+    authority = CertificateAuthority.create(tmp_path / "certs")
     (node,) = found(machines, authority, 1, "--tls-auth-clients")
     with (
         connect(node, client_context(authority.ca)) as client,

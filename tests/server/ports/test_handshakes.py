@@ -9,7 +9,7 @@ from tests.support.event_loops import stepped
 
 from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import NoAnswerError, UncheckedLoginError, ask
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import TLS_TIMEOUT_S, Handshakes
@@ -32,7 +32,7 @@ class Greeter(asyncio.Protocol):
 
 @pytest.fixture
 def authority(tmp_path):
-    authority = Authority.create(tmp_path)
+    authority = CertificateAuthority.create(tmp_path)
     authority.issue_node("c", 1, [HERE])
     return authority
 

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
 from quorate.server.ports.node_tls import NodeTls
@@ -42,11 +42,14 @@ def lock_key(_authority, own):
         (lambda a, _: a.issue("node-1"), "both serverAuth and clientAuth"),
         (lambda a, _: a.issue_node("d", 1, ["h"]), "is for quorate://d/1: .* for quorate://c/1$"),
         (lambda a, _: a.issue("node-1", hosts=["g"]), "is for g: .* for quorate://c/1 or h$"),
-        (lambda a, _: shutil.copy(Authority.create(a.directory / "b").ca, a.ca), "an authority"),
+        (
+            lambda a, _: shutil.copy(CertificateAuthority.create(a.directory / "b").ca, a.ca),
+            "an authority",
+        ),
     ],
 )
 def test_unusable_files(tmp_path, spoil, message):
-    authority = Authority.create(tmp_path)
+    authority = CertificateAuthority.create(tmp_path)
     spoil(authority, authority.issue_node("c", 1, ["h"]))
     with pytest.raises(CertificateError, match=message):
         load(tmp_path)
@@ -56,7 +59,7 @@ def test_unusable_files(tmp_path, spoil, message):
 @pytest.mark.parametrize("name", ["ca.crl", "ca.crt", "node-1.crt"])
 def test_a_damaged_name_inside_of_a_file(tmp_path, name, tag):
     """`cryptography` parses a name when it is first used. That error ended a running node."""
-    authority = Authority.create(tmp_path)
+    authority = CertificateAuthority.create(tmp_path)
     authority.issue_node("c", 1, ["h"])
     authority.issue("client")
     authority.revoke("client")
@@ -70,7 +73,7 @@ def test_a_damaged_name_inside_of_a_file(tmp_path, name, tag):
 
 
 def test_files_from_windows(tmp_path):
-    authority = Authority.create(tmp_path)
+    authority = CertificateAuthority.create(tmp_path)
     own = authority.issue_node("c", 1, ["h"])
     for path in (authority.ca, own.cert, own.key):
         path.write_text(path.read_text(), encoding="utf-8-sig", newline="\r\n")
@@ -86,7 +89,10 @@ def sessions(caller, called):
 
 
 def test_a_change_of_the_authority(tmp_path):
-    old, new = Authority.create(tmp_path / "old"), Authority.create(tmp_path / "new")
+    old, new = (
+        CertificateAuthority.create(tmp_path / "old"),
+        CertificateAuthority.create(tmp_path / "new"),
+    )
     for authority in (old, new):
         authority.issue_node("c", 1, [])
     at_the_end = load(new.directory)
@@ -101,7 +107,7 @@ def test_a_change_of_the_authority(tmp_path):
 
 @pytest.fixture(scope="module")
 def contexts(tmp_path_factory):
-    authority = Authority.create(tmp_path_factory.mktemp("certs"))
+    authority = CertificateAuthority.create(tmp_path_factory.mktemp("certs"))
     authority.issue_node("c", 1, [])
     return load(authority.directory)
 

@@ -19,7 +19,7 @@ from quorate import ReplicatedMachine, UnavailableError
 from quorate.client.connection.access import client_context
 from quorate.replica import SimpleMachine
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.ports.node_tls import NodeTls
 from quorate.wire.peer_link import PeerConnection
@@ -29,7 +29,7 @@ __all__ = ["members", "patient_handshakes"]  # fixtures
 
 @pytest.fixture
 def authority(tmp_path):
-    authority = Authority.create(tmp_path)
+    authority = CertificateAuthority.create(tmp_path)
     for node in (ONE, TWO):
         authority.issue_node("c", node, [LOOPBACK])
     return authority
@@ -73,7 +73,9 @@ async def test_neighbouring_modes_talk(members, authority, modes):
     ("issue", "here", "there"),
     [
         (
-            lambda a: Authority.create(a.directory / "other").issue_node("c", 2, [LOOPBACK]),
+            lambda a: CertificateAuthority.create(a.directory / "other").issue_node(
+                "c", 2, [LOOPBACK]
+            ),
             "needs the signature of an authority",
             "does not trust the certificate of this node (unknown ca)",
         ),

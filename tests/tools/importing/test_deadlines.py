@@ -6,7 +6,7 @@ import pytest
 from tests.support.eventually import eventually
 
 from quorate.client.connection.access import ANONYMOUS
-from quorate.tools.importing.deadlines import HELD, Deadlines
+from quorate.tools.importing.deadlines import HELD, HeldDeadlines
 from quorate.tools.importing.ledger import KeySet, open_ledger
 from quorate.tools.importing.target import Target
 
@@ -22,7 +22,7 @@ class Writer:
     def __init__(self, cluster, ledger, hold_ms):
         self.cluster = cluster
         self.stale = KeySet(ledger, "stale")
-        self.deadlines = Deadlines(ledger, cluster, self.stale, Silent(), hold_ms)
+        self.deadlines = HeldDeadlines(ledger, cluster, self.stale, Silent(), hold_ms)
 
     def set(self, name, deadline_ms):
         words = [b"SET", name, b"", b"PXAT", b"%d" % deadline_ms]

@@ -18,7 +18,7 @@ from tests.tools.importing.sources import (
 )
 
 from quorate.runtime.net.local_ports import free_ports
-from quorate.runtime.tls.certificate_authority import Authority
+from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -266,7 +266,7 @@ def test_interruption_and_full_spool_say_what_is_left(source, target):
 
 
 def test_source_with_tls_and_a_user_with_the_documented_rights(target, tmp_path):
-    authority = Authority.create(tmp_path / "tls")
+    authority = CertificateAuthority.create(tmp_path / "tls")
     server, client = authority.issue_node("c", 1, ["127.0.0.1"]), authority.issue("client")
     (port,) = free_ports(1)
     tls = ("--tls-port", port, "--tls-ca-cert-file", authority.ca)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from quorate.cli.transfer.import_source import Server, parse_source
 from quorate.tools.importing.reports import ImportFailedError
-from quorate.tools.importing.spool import SEGMENT_BYTES, Spool
+from quorate.tools.importing.spool import SEGMENT_BYTES, ChangeSpool
 from quorate.transfer.records import SourceError
 from quorate.transfer.replication import ChangeParser
 from quorate.transfer.translation import keys_of, translate
@@ -86,7 +86,7 @@ def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(comman
 
 def test_spool_keeps_the_order_across_its_files_and_has_a_limit(tmp_path):
     piece = bytes(range(251)) * 20_000
-    with contextlib.closing(Spool(tmp_path, 2 * len(piece))) as spool:
+    with contextlib.closing(ChangeSpool(tmp_path, 2 * len(piece))) as spool:
         for _ in range(SEGMENT_BYTES // len(piece) + 2):
             spool.write(piece)
             assert spool.read(len(piece), 0) + spool.read(len(piece), 0) == piece

@@ -73,7 +73,7 @@ class SavedBackup(NamedTuple):
     server: str
 
 
-class _Trouble(enum.Enum):
+class _FailureKind(enum.Enum):
     SILENT = enum.auto()
     """The node does not answer. It is tried again only while another one is worth waiting for."""
     NOT_NOW = enum.auto()
@@ -87,9 +87,9 @@ class _Trouble(enum.Enum):
 class _AttemptError(Exception):
     """One node has given no backup; the text names it and says why."""
 
-    def __init__(self, trouble: _Trouble, text: str) -> None:
+    def __init__(self, kind: _FailureKind, text: str) -> None:
         super().__init__(text)
-        self.trouble = trouble
+        self.kind = kind
 
 
 def download_backup(
@@ -164,16 +164,16 @@ def _first_success(
                 return attempt(server)
             except _AttemptError as error:
                 failures[server] = error
-            if failures[server].trouble is _Trouble.BROKEN:
+            if failures[server].kind is _FailureKind.BROKEN:
                 broken[server] += 1
                 waiting_since = monotonic_us()
         servers = [
             server
             for server in servers
-            if failures[server].trouble is not _Trouble.REFUSED
+            if failures[server].kind is not _FailureKind.REFUSED
             and broken[server] < MAX_BROKEN_DOWNLOADS
         ]
-        if all(failures[server].trouble is _Trouble.SILENT for server in servers):
+        if all(failures[server].kind is _FailureKind.SILENT for server in servers):
             raise _no_backup(failures, "")
         if monotonic_us() - waiting_since >= timeout_s * 1e6:
             raise _no_backup(failures, f" within {timeout_s:g} s (--timeout)")
@@ -182,9 +182,9 @@ def _first_success(
 
 def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
     reasons = "; ".join(map(str, failures.values()))
-    is_refused = any(error.trouble is _Trouble.REFUSED for error in failures.values())
+    is_refused = any(error.kind is _FailureKind.REFUSED for error in failures.values())
     status = ExitStatus.FAILED if is_refused else ExitStatus.UNAVAILABLE
-    if all(error.trouble is _Trouble.SILENT for error in failures.values()):
+    if all(error.kind is _FailureKind.SILENT for error in failures.values()):
         reasons += ". Start a node, or correct --servers"
     return CommandFailure(f"no node has given a backup{when}: {reasons}", status)
 
@@ -245,38 +245,40 @@ class _Attempts:
         try:
             yield
         except AccessRefusedError as error:
-            raise _AttemptError(_Trouble.REFUSED, _explain_refusal(error)) from error
+            raise _AttemptError(_FailureKind.REFUSED, _explain_refusal(error)) from error
         except UncheckedLoginError as error:
-            raise _AttemptError(_Trouble.NOT_NOW, str(error)) from error
+            raise _AttemptError(_FailureKind.NOT_NOW, str(error)) from error
         except NoAnswerError as error:
-            trouble = _Trouble.BROKEN if self._has_begun else _Trouble.SILENT
-            raise _AttemptError(trouble, str(error)) from error
+            kind = _FailureKind.BROKEN if self._has_begun else _FailureKind.SILENT
+            raise _AttemptError(kind, str(error)) from error
         except BackupRefusedError as error:
             raise self._error_of_reply(server, error) from error
         except BackupStalledError as error:
-            raise _AttemptError(_Trouble.REFUSED, f"{server} answers, but {error}") from error
+            raise _AttemptError(_FailureKind.REFUSED, f"{server} answers, but {error}") from error
         except ProtocolError as error:
-            raise _AttemptError(_Trouble.REFUSED, f"{server} {NO_NODE}") from error
+            raise _AttemptError(_FailureKind.REFUSED, f"{server} {NO_NODE}") from error
         except NoBackupError as error:
-            raise _AttemptError(_Trouble.BROKEN, f"{server} has answered, but {error}") from error
+            raise _AttemptError(
+                _FailureKind.BROKEN, f"{server} has answered, but {error}"
+            ) from error
         except UnsupportedFormatError as error:
             text = f"{server} runs a later release: use the `quorate` command of that release"
-            raise _AttemptError(_Trouble.REFUSED, text) from error
+            raise _AttemptError(_FailureKind.REFUSED, text) from error
 
     def _error_of_reply(self, server: str, error: BackupRefusedError) -> _AttemptError:
         code, text = error.reply.code, error.reply.text
         if text.startswith("unknown command"):
             text = "is of a release without QUORATE.BACKUP, or no node: give an upgraded node"
-            return _AttemptError(_Trouble.REFUSED, f"{server} {text}")
+            return _AttemptError(_FailureKind.REFUSED, f"{server} {text}")
         if code == "UNAVAILABLE":
             text = "cannot confirm with a majority that its data is current: see `quorate explain`"
-            return _AttemptError(_Trouble.NOT_NOW, f"{server} {text}")
-        trouble = _Trouble.REFUSED
+            return _AttemptError(_FailureKind.NOT_NOW, f"{server} {text}")
+        kind = _FailureKind.REFUSED
         if code == "TRYAGAIN":
-            trouble = _Trouble.NOT_NOW
+            kind = _FailureKind.NOT_NOW
         elif code == "ERR" and self._has_begun:  # this process has stalled, and the backup ended
-            trouble = _Trouble.BROKEN
-        return _AttemptError(trouble, f"{server} refuses: {text}")
+            kind = _FailureKind.BROKEN
+        return _AttemptError(kind, f"{server} refuses: {text}")
 
 
 def _explain_refusal(error: AccessRefusedError) -> str:

@@ -31,7 +31,7 @@ timeout_option = click.option(
 
 def find_failures(
     data: NodeData,
-    moment: PointInTime,
+    point: PointInTime,
     describe: Callable[[Replay], ResultT],
     *,
     timeout_s: float,
@@ -47,7 +47,7 @@ def find_failures(
         return None if places else describe(replay)
 
     while True:
-        result = try_replay(data, moment, places, describe_if_whole, timeout_s=timeout_s)
+        result = try_replay(data, point, places, describe_if_whole, timeout_s=timeout_s)
         if not isinstance(result, FailedCommand):
             return places, result
         places.append(result.place)

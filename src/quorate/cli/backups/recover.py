@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.failed_command import PAGE
+from quorate.admin.failed_command import GUIDE
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.failure_search import timeout_option
@@ -46,7 +46,7 @@ Before that, stop all nodes, run this command on each, and choose the one with t
 its last entry; among equal terms, the greatest index. Another one may lack acknowledged writes.
 Skip no command before the one that the nodes fail in: it may have been acknowledged, and only lack
 memory or time here.
-{PAGE} has all steps.
+{GUIDE} has all steps.
 
 Nothing was changed."""
 

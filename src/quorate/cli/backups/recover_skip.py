@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.failed_command import PAGE, describe_failure, recover_command
+from quorate.admin.failed_command import GUIDE, describe_failure, recover_command
 from quorate.archive.node_data import NodeData
 from quorate.archive.points_in_time import LATEST
 from quorate.archive.skipping import is_made, make_cluster_without
@@ -50,7 +50,7 @@ def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) 
         if place.entry > data.last_index:
             raise CommandFailure(
                 f"the log in {data.location} ends with index {data.last_index}, before command "
-                f"{place}, so it may lack acknowledged writes: choose the node as {PAGE} says"
+                f"{place}, so it may lack acknowledged writes: choose the node as {GUIDE} says"
             )
         if data.command_at(place) is None:
             raise CommandFailure(
@@ -62,7 +62,7 @@ def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) 
     advice = (
         f"run `{recover_command(data.location, data.identity.node, failing)}`"
         if failing
-        else f"no command fails, so start the node on this machine, or see {PAGE}"
+        else f"no command fails, so start the node on this machine, or see {GUIDE}"
     )
     if sound := sorted(set(places).difference(failing)):
         raise CommandFailure(

@@ -35,7 +35,7 @@ from quorate.storage.identity import FILE_NAME
 @click.argument("source", metavar="BACKUP|ARCHIVE|DATA_DIR")
 @click.option(
     "--at",
-    "moment",
+    "point",
     type=PointInTimeType(),
     help="The point in time of an archive or a data directory, such as '2026-12-25 14:03:07' "
     "(local) or 2026-12-25T13:03:07Z, or the index of an entry. By default the latest one.",
@@ -55,7 +55,7 @@ from quorate.storage.identity import FILE_NAME
 def restore(
     source: str,
     *,
-    moment: PointInTime | None,
+    point: PointInTime | None,
     data_dir: Path,
     cluster_id: str,
     node: int,
@@ -86,7 +86,7 @@ def restore(
         with DirectoryDisk(data_dir, create=True) as disk:
             check_is_unused(disk)
             predecessors = origin_of(opened).lineage(old_id)
-            replay = replay_source(opened, moment)
+            replay = replay_source(opened, point)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
             archive = archive_location_of(opened)
             _write(disk, replay, cluster_id, member, archive, predecessors)

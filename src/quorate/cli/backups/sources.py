@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.failed_command import PAGE, describe_failure
+from quorate.admin.failed_command import GUIDE, describe_failure
 from quorate.archive.archive import find_archive
 from quorate.archive.errors import DamageError, NoSuchPointInTimeError, reading
 from quorate.archive.node_data import NodeData
@@ -36,7 +36,7 @@ from quorate.storage.quarantine import warning_of_quarantine
 
 
 class PointInTimeType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """An index or a time, in the forms of `moment_text`."""
+    """An index or a time, in the forms of `cli.common.point_in_time`."""
 
     name = "time|index"
 
@@ -90,7 +90,7 @@ def open_source(source: str) -> Iterator[Source]:
         raise CommandFailure(
             f"{describe_failure(error.place, error.command, error.cause)}. {first}`--at "
             f"{error.place.entry - 1}` gives the data before its entry; to keep later writes too, "
-            f"follow {PAGE}"
+            f"follow {GUIDE}"
         ) from error
     except DamageError as error:
         advice = ". Copy it again, or take another backup" if Path(source).is_file() else ""
@@ -149,25 +149,25 @@ def archive_location_of(source: Source) -> str:
     return source.archive_location if isinstance(source, NodeData) else ""
 
 
-def replay_source(source: Source, moment: PointInTime | None) -> Replay:
-    """Returns the state at a moment, by default the latest one. It warns of damage on its way."""
+def replay_source(source: Source, point: PointInTime | None) -> Replay:
+    """Returns the state at a point in time, by default the latest; warns of damage on the way."""
     try:
-        replay = _replay(source, moment)
+        replay = _replay(source, point)
     except NoSuchPointInTimeError as error:
-        if moment is None or moment.date_ms is None:
+        if point is None or point.date_ms is None:
             raise
-        understood = describe_date(moment.date_ms)
+        understood = describe_date(point.date_ms)
         raise NoSuchPointInTimeError(f"{error}. The moment was read as {understood}") from error
-    show_point_in_time(moment, replay.remarks)
+    show_point_in_time(point, replay.remarks)
     if replay.date_ms is not None and replay.state.level >= Since.DATES:
         warn_of_future_date(replay.date_ms)
     return replay
 
 
-def show_point_in_time(moment: PointInTime | None, remarks: tuple[str, ...] = ()) -> None:
+def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ()) -> None:
     """Says how a time was understood, and what is doubtful about it."""
-    if moment is not None and moment.date_ms is not None:
-        click.echo(f"quorate: the moment is {describe_date(moment.date_ms)}", err=True)
+    if point is not None and point.date_ms is not None:
+        click.echo(f"quorate: the moment is {describe_date(point.date_ms)}", err=True)
     for text in remarks:
         click.echo(f"quorate: {text}", err=True)
 
@@ -183,25 +183,25 @@ def warn_of_future_date(date_ms: int) -> None:
         )
 
 
-def _replay(source: Source, moment: PointInTime | None) -> Replay:
+def _replay(source: Source, point: PointInTime | None) -> Replay:
     if isinstance(source, BackupSource):
         replay = Replay.of_snapshot(source.snapshot, source.snapshot_location)
-        if moment not in {None, PointInTime(index=replay.index)}:
+        if point not in {None, PointInTime(index=replay.index)}:
             raise CommandFailure(
                 f"{source.location} is a backup, which has only {replay.position}: leave out --at. "
                 "Any moment can be restored from an archive (`quorate serve --archive`)"
             )
         return replay
     if isinstance(source, NodeData):
-        located, remarks = source.locate(moment or LATEST, clock_ms=wall_clock_ms())
+        located, remarks = source.locate(point or LATEST, clock_ms=wall_clock_ms())
         replay = source.replay(located)
         replay.remarks = remarks
         for text in (*source.damage, *doubts_about_log(source, replay.index)):
             click.echo(f"quorate: warning: {text}", err=True)
         return replay
     with showing_progress(source):
-        replay = replay_to_point_in_time(source, moment or LATEST, clock_ms=wall_clock_ms())
-    if moment is not None and moment.date_ms is not None and replay.state.level < Since.DATES:
+        replay = replay_to_point_in_time(source, point or LATEST, clock_ms=wall_clock_ms())
+    if point is not None and point.date_ms is not None and replay.state.level < Since.DATES:
         click.echo(
             "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "
             "around an outage, the moment can be wrong by its length",

@@ -6,7 +6,7 @@ from itertools import zip_longest
 import click
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.failed_command import PAGE, recover_command
+from quorate.admin.failed_command import GUIDE, recover_command
 from quorate.archive.archive import Archive
 from quorate.archive.node_data import NodeData
 from quorate.archive.points_in_time import LATEST, PointInTime
@@ -39,13 +39,13 @@ from quorate.runtime.clock import wall_clock_ms
 )
 @click.option(
     "--at",
-    "moment",
+    "point",
     type=PointInTimeType(),
     help="Read only what this point in time needs; as for `quorate restore --at`.",
 )
 @timeout_option
 def verify(
-    source: str, since: PointInTime | None, moment: PointInTime | None, timeout_s: float
+    source: str, since: PointInTime | None, point: PointInTime | None, timeout_s: float
 ) -> None:
     """Reads a backup, an archive or a data directory through, and says what it holds.
 
@@ -54,16 +54,16 @@ def verify(
     if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
     nodes may go on archiving.
     """
-    if since is not None and moment is not None:
+    if since is not None and point is not None:
         raise click.UsageError("give either --since or --at")
     problem = ""
     with open_source(source) as opened:
         if isinstance(opened, NodeData):
-            located, remarks = opened.locate(moment or LATEST, clock_ms=wall_clock_ms())
+            located, remarks = opened.locate(point or LATEST, clock_ms=wall_clock_ms())
             lines, problem = _verify_directory(opened, located, timeout_s)
-            show_point_in_time(moment, remarks)
-        elif isinstance(opened, BackupSource) or moment is not None:
-            replay = replay_source(opened, moment)
+            show_point_in_time(point, remarks)
+        elif isinstance(opened, BackupSource) or point is not None:
+            replay = replay_source(opened, point)
             kind = "backup" if isinstance(opened, BackupSource) else "archive"
             if isinstance(opened, ArchiveReader) and opened.damage:
                 problem = "the archive has damaged files; this moment can be restored"
@@ -82,7 +82,7 @@ def verify(
 
 
 def _verify_directory(
-    data: NodeData, moment: PointInTime, timeout_s: float
+    data: NodeData, point: PointInTime, timeout_s: float
 ) -> tuple[list[str], str]:
     """Returns the lines that follow those on failing commands, and what is wrong."""
 
@@ -97,12 +97,12 @@ def _verify_directory(
         f"data directory of node {data.identity.node} of cluster {data.cluster_id}: {snapshot}, "
         f"and a log up to index {data.last_index}"
     )
-    failing, state = find_failures(data, moment, describe, timeout_s=timeout_s)
+    failing, state = find_failures(data, point, describe, timeout_s=timeout_s)
     lines = [*(state or ()), *(f"damage: {text}" for text in data.damage)]
     if not failing:
         return lines, "a file is damaged; other files hold the same data" if data.damage else ""
     return lines, (
-        f"the replay has left out {_count(len(failing), 'failing command')}: follow {PAGE}, and "
+        f"the replay has left out {_count(len(failing), 'failing command')}: follow {GUIDE}, and "
         f"run `{recover_command(data.location, data.identity.node, failing)}`"
     )
 

@@ -14,11 +14,11 @@ import uvloop
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.bench.keys import BenchKeys
-from quorate.cli.bench.plan import Plan, Shape
+from quorate.cli.bench.plan import LoadShape, Plan
 from quorate.cli.bench.results import (
     ClusterReport,
     LoadResult,
-    Tally,
+    LoadTally,
     format_headings,
     format_row,
     notes_on,
@@ -123,7 +123,7 @@ class _Run:
             self._print(f"(there was an election: node {self._targets.leader.id} leads)")
 
     async def _create_keys(self) -> None:
-        tally = Tally()
+        tally = LoadTally()
         pipeline = max(1, min(_FILLING_PIPELINE, _FILLING_BYTES // (self._plan.value_bytes + 1)))
         with contextlib.closing(Load(tally, timeout_s=self._plan.timeout_s)) as load:
             await load.connect(
@@ -135,9 +135,9 @@ class _Run:
             reason = escape(next(iter(tally.errors), "the connection was lost").encode())
             raise CommandFailure(f"the keys could not be written: {with_advice(reason)}")
 
-    async def _measure(self, shape: Shape) -> None:
+    async def _measure(self, shape: LoadShape) -> None:
         """Runs a load and reports its result, also if it is interrupted."""
-        tally, commands = Tally(), self._keys.commands(shape.command)
+        tally, commands = LoadTally(), self._keys.commands(shape.command)
         timeout_s, servers = self._plan.timeout_s, self._targets.servers
         load = Load(tally, timeout_s=timeout_s, expected=self._keys.reply_to(shape.command))
         with contextlib.closing(load):

@@ -67,14 +67,14 @@ class BenchKeys:
             except AccessRefusedError as error:
                 return str(error)
             except NoAnswerError as error:
-                trouble = str(error)
+                problem = str(error)
             else:
                 if isinstance(reply, int):
                     self.created, deadline = first, loop.time() + timeout_s
                     continue
-                trouble = f"{server} answers {reply!s}"
+                problem = f"{server} answers {reply!s}"
             if loop.time() >= deadline:
-                return trouble
+                return problem
             server = next(others)
             await asyncio.sleep(_RETRY_S)
         return ""

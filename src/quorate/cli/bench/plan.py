@@ -21,7 +21,7 @@ _DEFAULT_SHAPES = ((1, 1), (DEFAULT_CONNECTIONS, 1), (DEFAULT_CONNECTIONS, 16))
 _COMMANDS = {"writes": ("SET",), "reads": ("GET",), None: ("SET", "GET")}
 
 
-class Shape(msgspec.Struct, frozen=True):
+class LoadShape(msgspec.Struct, frozen=True):
     """One load.
 
     Attributes:
@@ -46,7 +46,7 @@ class Shape(msgspec.Struct, frozen=True):
 class Plan(NamedTuple):
     """All that `quorate bench` does to a cluster; `seconds` is the duration of each load."""
 
-    loads: list[Shape]
+    loads: list[LoadShape]
     seconds: float
     keys: int
     value_bytes: int
@@ -94,7 +94,7 @@ def make_plan(
             f"accepts {format_bytes(MAX_IN_FLIGHT_BYTES)}: lower --connections, --pipeline or "
             "--value-bytes"
         )
-    loads = [Shape(command, *shape, rate) for command in _COMMANDS[only] for shape in shapes]
+    loads = [LoadShape(command, *shape, rate) for command in _COMMANDS[only] for shape in shapes]
     keys = keys or max(1, min(DEFAULT_KEYS, _DEFAULT_DATA_BYTES // (_KEY_BYTES + value_bytes)))
     plan = Plan(loads, seconds, keys, value_bytes, spread, timeout_s)
     if plan.data_bytes > MAX_DATA_BYTES and not allow_large:

@@ -4,7 +4,7 @@ from collections import Counter
 
 import msgspec
 
-from quorate.cli.bench.plan import Shape
+from quorate.cli.bench.plan import LoadShape
 from quorate.cli.shell.text import escape
 from quorate.tools.bench.latencies import Latencies, Percentiles
 from quorate.tools.bench.stopwatch import Stopwatch
@@ -18,7 +18,7 @@ LATENCY_HEADINGS = f"{'p50':>8}{'p99':>8}{'p99.9':>8}{'max':>8}"
 _KEPT_UP_SHARE = 0.95
 
 
-class Tally:
+class LoadTally:
     """Records the outcomes of a load.
 
     Attributes:
@@ -41,7 +41,7 @@ class Tally:
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
     """One load; docs/reference/cli.md describes the fields."""
 
-    load: Shape
+    load: LoadShape
     servers: list[str]
     seconds: float
     succeeded: int
@@ -64,7 +64,12 @@ class ClusterReport(msgspec.Struct, kw_only=True):
 
 
 def result_of(
-    shape: Shape, servers: list[str], tally: Tally, stopwatch: Stopwatch, *, lost_connections: int
+    shape: LoadShape,
+    servers: list[str],
+    tally: LoadTally,
+    stopwatch: Stopwatch,
+    *,
+    lost_connections: int,
 ) -> LoadResult:
     """Returns the result of a load that has just ended."""
     seconds, busy = stopwatch.seconds, stopwatch.busy_share
@@ -109,16 +114,16 @@ def notes_on(results: list[LoadResult]) -> list[str]:
     """Returns the lines below the table: all errors, and what else makes a figure misleading."""
     notes = []
     for result in results:
-        troubles = [f"{n:,} failed: {escape(text.encode())}" for text, n in result.errors.items()]
+        problems = [f"{n:,} failed: {escape(text.encode())}" for text, n in result.errors.items()]
         if result.lost_connections:
-            troubles.append(
+            problems.append(
                 f"connections lost: {result.lost_connections:,}; the load ran for "
                 f"{result.seconds:.1f} s"
             )
         if result.load.rate is not None and result.per_second < _KEPT_UP_SHARE * result.load.rate:
-            troubles.append("the rate was not reached, so latency includes the wait in a queue")
-        if troubles:
-            notes += [f"{result.load}:", *(f"  {trouble}" for trouble in troubles)]
+            problems.append("the rate was not reached, so latency includes the wait in a queue")
+        if problems:
+            notes += [f"{result.load}:", *(f"  {problem}" for problem in problems)]
     if any(result.generator_was_limit for result in results):
         notes += [
             "* This program was the limit: it was busy or waiting for a processor nearly all the",

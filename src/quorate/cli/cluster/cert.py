@@ -29,8 +29,8 @@ from quorate.raft.configuration import Member
 from quorate.runtime.tls.certificate_authority import (
     AUTHORITY_DAYS,
     CERTIFICATE_DAYS,
-    Authority,
-    AuthorityError,
+    CertificateAuthority,
+    CertificateAuthorityError,
     Issued,
 )
 
@@ -58,7 +58,7 @@ def _in_folder(work: Callable[..., None]) -> _Command:
             work(**arguments)
         except ConfigError as error:
             raise CommandFailure(str(error), ExitStatus.USAGE) from error
-        except AuthorityError as error:
+        except CertificateAuthorityError as error:
             raise CommandFailure(str(error)) from error
 
     return command
@@ -142,7 +142,7 @@ def cluster(
     check_new_cluster(cluster_id, parsed)
     names = {m.id: _hosts([m.peer_address, m.client_address, *hosts]) for m in parsed}
     if not (tls_dir / "ca.crt").exists():
-        Authority.create(tls_dir, days=max(days, AUTHORITY_DAYS))
+        CertificateAuthority.create(tls_dir, days=max(days, AUTHORITY_DAYS))
     signer = _open(tls_dir)
     for member in parsed:
         _report(signer.issue_node(cluster_id, member.id, names[member.id], days=days))
@@ -184,7 +184,7 @@ def authority(*, tls_dir: Path, days: int) -> None:
     All nodes and clients need ca.crt, and none of them needs ca.key. Neither file is ever
     overwritten.
     """
-    made = Authority.create(tls_dir, days=days)
+    made = CertificateAuthority.create(tls_dir, days=days)
     click.echo(f"made {made.ca} for all nodes and clients; keep {tls_dir / 'ca.key'} secret")
 
 
@@ -247,13 +247,13 @@ def revoke(*, tls_dir: Path, name: str) -> None:
     click.echo(f"revoked {_name(name)}: copy {path} to all nodes and clients, beside ca.crt")
 
 
-def _open(folder: Path) -> Authority:
+def _open(folder: Path) -> CertificateAuthority:
     if not (folder / "ca.key").exists():
         raise CommandFailure(
             f"there is no {folder / 'ca.key'}: give the authority's folder as --tls-dir, or make a "
             "new one with `quorate cert authority`"
         )
-    return Authority(folder)
+    return CertificateAuthority(folder)
 
 
 def _report(issued: Issued) -> None:

@@ -22,7 +22,7 @@ def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     not serve requests.
     """
     seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
-    lines, serves = explanation(seen.statuses, seen.troubles)
+    lines, serves = explanation(seen.statuses, seen.errors)
     for line in lines:
         click.echo(line)
     if not serves:

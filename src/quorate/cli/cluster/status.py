@@ -3,12 +3,12 @@
 import asyncio
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from typing import IO
 
 import click
 import msgspec
 
-from quorate.admin.certificate_expiry import format_expiry
 from quorate.admin.errors import CommandFailure
 from quorate.admin.one_cluster import common_cluster
 from quorate.admin.survey import ask_each, ask_through, check_admitted, statuses_in
@@ -287,7 +287,7 @@ _CERTIFICATE_HEADINGS = ("ID", "TLS", "KIND", "EXPIRES", "SUBJECT")
 
 
 def _certificate_rows(report: NodeReport) -> list[list[str]]:
-    rows = [[each.kind, format_expiry(each), each.subject] for each in report.certificates or ()]
+    rows = [[each.kind, _format_expiry(each), each.subject] for each in report.certificates or ()]
     return [[str(report.id), str(report.tls_mode), *row] for row in rows or [["-", "-", "-"]]]
 
 
@@ -329,3 +329,10 @@ def print_tables(
             print_rich_table(headings, rows, row_styles, file, width)
         else:
             print_plain_table(headings, rows, file)
+
+
+def _format_expiry(certificate: CertificateStatus) -> str:
+    """Formats the end of the validity, such as `2030-01-31 (in 12 d)`."""
+    end = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=certificate.expires_ms)
+    now = datetime.now(UTC)
+    return f"{end:%Y-%m-%d} ({'expired' if end <= now else f'in {(end - now).days} d'})"

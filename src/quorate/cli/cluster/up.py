@@ -235,8 +235,8 @@ async def _run(cluster: LocalCluster, found: LocalNodes) -> None:
                 f"node {waiting}: not started, it is not a member yet: start it with its `quorate "
                 "serve` command, then run `quorate member add`"
             )
-        pages = [f"http://{cluster.http_addresses[node]}" for node in cluster.running]
-        click.echo(f"page: {' or '.join(pages)}")
+        consoles = [f"http://{cluster.http_addresses[node]}" for node in cluster.running]
+        click.echo(f"page: {' or '.join(consoles)}")
         await watch(cluster, stop)
         click.echo("stopping")
     click.echo("stopped")
@@ -256,9 +256,9 @@ def _why_not_started(cluster: LocalCluster, node: LocalNode) -> str:
         command = shlex.join([*serve, str(node.data_dir), *addresses])
         return f"not started, because other machines can reach it: run `{command}`"
     others = ",".join(m.client for m in cluster.members if m.id in cluster.running)
-    anew = shlex.join([*serve, str(usual), *addresses, "--join", others])
+    join = shlex.join([*serve, str(usual), *addresses, "--join", others])
     return (
         f"not started, its data is not in {cluster.directory}. If the data is elsewhere, run "
-        f"`{shlex.join([*serve, 'DIRECTORY', *addresses])}`. If it is lost, run `{anew}`, then "
+        f"`{shlex.join([*serve, 'DIRECTORY', *addresses])}`. If it is lost, run `{join}`, then "
         f"`quorate member rejoin {member.client} --servers {others}`"
     )

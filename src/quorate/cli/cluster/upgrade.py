@@ -12,7 +12,13 @@ import msgspec
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey, survey
 from quorate.admin.upgrade_obstacles import same_leader
-from quorate.admin.upgrade_verdict import MemberReport, Release, Verdict, judge, offered_level
+from quorate.admin.upgrade_verdict import (
+    MemberReport,
+    Release,
+    UpgradeVerdict,
+    judge,
+    offered_level,
+)
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.common.parameters import NodeNumber, Seconds, answer_timeout_option
@@ -86,7 +92,7 @@ def upgrade(
 
 async def _wait_until_safe(
     look: Callable[[], Awaitable[Survey]], release: Release, node: int | None, wait_s: float
-) -> Verdict:
+) -> UpgradeVerdict:
     now = asyncio.get_running_loop().time
     deadline = now() + wait_s
     told = ""
@@ -101,7 +107,7 @@ async def _wait_until_safe(
 
 async def _check(
     look: Callable[[], Awaitable[Survey]], release: Release, node: int | None
-) -> Verdict:
+) -> UpgradeVerdict:
     """Surveys the cluster until the step is safe, for `_CATCH_UP_S` at most."""
     now = asyncio.get_running_loop().time
     earlier = await look()
@@ -118,7 +124,7 @@ async def _check(
 # --------------------------------------------------------------------- output
 
 
-def _print(verdict: Verdict, release: Release) -> None:
+def _print(verdict: UpgradeVerdict, release: Release) -> None:
     if rows := [_row(member) for member in verdict.members]:
         if sys.stdout.isatty():
             print_rich_table(_HEADINGS, rows, {}, sys.stdout, None)
@@ -150,7 +156,7 @@ def _row(member: MemberReport) -> Row:
     return ["-" if value is None else str(value) for value in values]
 
 
-def _advice(verdict: Verdict, release: Release) -> Iterator[str]:
+def _advice(verdict: UpgradeVerdict, release: Release) -> Iterator[str]:
     if verdict.step == "restart":
         yield f"Safe: node {verdict.node} can be stopped now."
         yield from verdict.notes
@@ -169,7 +175,7 @@ def _advice(verdict: Verdict, release: Release) -> Iterator[str]:
         yield "Commits that differ in neither look alike: to install one, check with --node."
 
 
-def _refusal(verdict: Verdict) -> Iterator[str]:
+def _refusal(verdict: UpgradeVerdict) -> Iterator[str]:
     yield "Not safe:" if verdict.node is None else f"Not safe to stop node {verdict.node}:"
     for obstacle in verdict.obstacles:
         yield f"  {obstacle}"

@@ -1,4 +1,4 @@
-"""Reads the moment of `--at` as people type or paste it: exactly, or not at all.
+"""Reads the point in time of `--at` as people type or paste it: exactly, or not at all.
 
 A text is a day, a time and a zone, in the orders that `_FORMS` lists. Whatever has two readings is
 refused. `datetime.fromisoformat` and `dateutil` are not used, because they guess: the first takes
@@ -74,7 +74,7 @@ _ADVICE = (
 
 
 def parse_point_in_time(text: str) -> PointInTime:
-    """Returns the moment that a text names. A time without a zone is that of this machine.
+    """Returns the point in time that a text names. A time without a zone is local.
 
     Raises:
         ValueError: with advice.
@@ -152,7 +152,7 @@ def _hour(parts: dict[str, str]) -> int:
 
 
 def _in_zone(shown: datetime, parts: dict[str, str]) -> datetime:
-    """Returns the one moment at which the clocks of the named zone show this."""
+    """Returns the one instant at which the clocks of the named zone show this."""
     name = parts["zone"]
     if parts["offset"]:
         return shown.replace(tzinfo=_fixed_zone(parts["offset"]))
@@ -160,28 +160,28 @@ def _in_zone(shown: datetime, parts: dict[str, str]) -> datetime:
         return shown.replace(tzinfo=UTC)
     zone = _named_zone(name) if "/" in name else None
     readings = {shown.replace(tzinfo=zone, fold=fold).timestamp() for fold in (0, 1)}
-    moments = [datetime.fromtimestamp(each, UTC).astimezone(zone) for each in sorted(readings)]
-    moments = [each for each in moments if each.replace(tzinfo=None) == shown]
-    if not moments:
+    candidates = [datetime.fromtimestamp(each, UTC).astimezone(zone) for each in sorted(readings)]
+    candidates = [each for each in candidates if each.replace(tzinfo=None) == shown]
+    if not candidates:
         raise ValueError(
             f"the clocks skip {shown} when they are put forward: check the time, or add its zone, "
             "such as +01:00"
         )
     if name and zone is None:  # an abbreviation such as CST stands for several zones
-        local = moments[0].tzname()
-        moments = [each for each in moments if each.tzname() == name.upper()]
-        if not moments:
+        local = candidates[0].tzname()
+        candidates = [each for each in candidates if each.tzname() == name.upper()]
+        if not candidates:
             raise ValueError(
                 f"this machine's zone is {local} at that time, not {name}: write the zone as a "
                 "number, such as +01:00"
             )
-    if len(moments) > 1:
-        first, second = (each.isoformat() for each in moments)
+    if len(candidates) > 1:
+        first, second = (each.isoformat() for each in candidates)
         raise ValueError(
             f"{shown} comes twice, because the clocks are put back: write {first} for the first "
             f"time, or {second} for the second"
         )
-    return moments[0]
+    return candidates[0]
 
 
 def _fixed_zone(offset: str) -> tzinfo:

@@ -44,7 +44,7 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 )
 @click.option(
     "--at",
-    "moment",
+    "point",
     type=PointInTimeType(),
     help="The point in time to export, as for `quorate restore`. By default the latest one.",
 )
@@ -76,7 +76,7 @@ def export(
     servers: tuple[str, ...],
     access: Access,
     source: str | None,
-    moment: PointInTime | None,
+    point: PointInTime | None,
     databases: tuple[int, ...],
     patterns: tuple[str, ...],
     timeout: float,
@@ -90,7 +90,7 @@ def export(
 
     Users and sessions are not exported: `quorate backup` keeps those.
     """
-    _check_source(file, servers, source, moment)
+    _check_source(file, servers, source, point)
     has_summary = not is_stream(file)
     counts: Counter[str] = Counter()
     with (
@@ -99,7 +99,7 @@ def export(
         (
             records_of_cluster(servers, access, timeout_s=timeout)
             if source is None
-            else records_of_source(source, moment)
+            else records_of_source(source, point)
         ) as records,
     ):
         chosen = _chosen(records, databases, patterns) if databases or patterns else records
@@ -112,10 +112,10 @@ def export(
 
 
 def _check_source(
-    file: Path | None, servers: tuple[str, ...], source: str | None, moment: PointInTime | None
+    file: Path | None, servers: tuple[str, ...], source: str | None, point: PointInTime | None
 ) -> None:
     if source is None:
-        if moment is not None:
+        if point is not None:
             raise click.UsageError("--at is a moment of an archive: give that with --from")
         if not servers:
             raise click.UsageError("give --servers for a running cluster, or --from for a backup")

@@ -37,15 +37,15 @@ def records_of_cluster(
 
 
 @contextlib.contextmanager
-def records_of_source(source: str, moment: PointInTime | None) -> Iterator[Iterator[Record]]:
-    """Gives the records of a backup, or of a moment in an archive or a data directory."""
+def records_of_source(source: str, point: PointInTime | None) -> Iterator[Iterator[Record]]:
+    """Gives the records of a backup, or of a point in time in an archive or a data directory."""
     with open_source(source) as opened:
-        if isinstance(opened, BackupSource) and moment is None:
+        if isinstance(opened, BackupSource) and point is None:
             head = read_head(opened.snapshot, opened.snapshot_location)
             warn_of_future_date(head.time_ms + head.calendar.offset_ms)
             sections = _sections(opened)  # without the whole state in memory
         else:
-            sections = replay_source(opened, moment).state.snapshot()
+            sections = replay_source(opened, point).state.snapshot()
         try:
             yield records_of(sections)
         except SourceError as error:

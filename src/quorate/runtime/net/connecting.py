@@ -19,7 +19,7 @@ from itertools import chain, zip_longest
 from typing import cast
 
 from quorate.protocol.addresses import Address
-from quorate.runtime.net.resolver import Found, HostAddress, find, find_blocking
+from quorate.runtime.net.resolver import HostAddress, HostAddresses, find, find_blocking
 
 ATTEMPT_DELAY_S = 0.25
 """The longest wait before the next address is tried too (RFC 8305 §8).
@@ -40,7 +40,7 @@ async def connect(address: Address, *, timeout_s: float) -> socket.socket:
     return await connect_to(found, address.port, deadline_s=deadline_s)
 
 
-async def connect_to(found: Found, port: int, *, deadline_s: float) -> socket.socket:
+async def connect_to(found: HostAddresses, port: int, *, deadline_s: float) -> socket.socket:
     """Does the same for known addresses, until a time of the event loop."""
     loop = asyncio.get_running_loop()
     with contextlib.closing(_Race(found, port, loop.time(), deadline_s)) as race:
@@ -70,7 +70,7 @@ def connect_blocking(address: Address, *, timeout_s: float) -> socket.socket:
 class _Race:
     """The attempts to connect to one host. Only `wait` blocks; times are in seconds."""
 
-    def __init__(self, found: Found, port: int, now_s: float, deadline_s: float) -> None:
+    def __init__(self, found: HostAddresses, port: int, now_s: float, deadline_s: float) -> None:
         self._found = found
         self._port = port
         self._deadline_s = deadline_s
@@ -155,9 +155,9 @@ class _Race:
         unanswered = TimeoutError("no answer in time")
         errors = {place: self._errors.get(place, unanswered) for place in self._found.addresses}
         reasons = {place.text: error.strerror or str(error) for place, error in errors.items()}
-        if self._found.trouble:
+        if self._found.problem:
             places = ", ".join(f"{place}: {reason}" for place, reason in reasons.items())
-            return OSError(f"{self._found.trouble}; where it was last, {places}")
+            return OSError(f"{self._found.problem}; where it was last, {places}")
         if len(set(reasons.values())) == 1:
             return errors[self._found.addresses[0]]
         return OSError(", ".join(f"{place}: {reason}" for place, reason in reasons.items()))

@@ -45,19 +45,19 @@ class HostAddress(NamedTuple):
         return (self.text, port)
 
 
-class Found(NamedTuple):
+class HostAddresses(NamedTuple):
     """The addresses of a host.
 
     Attributes:
         addresses: at least one, in the order in which the system prefers them.
-        trouble: why these are the answer to an earlier look-up; empty if they are new.
+        problem: why these are the answer to an earlier look-up; empty if they are new.
     """
 
     addresses: tuple[HostAddress, ...]
-    trouble: str = ""
+    problem: str = ""
 
 
-async def find(host: str, *, timeout_s: float, seen_at: str = "") -> Found:
+async def find(host: str, *, timeout_s: float, seen_at: str = "") -> HostAddresses:
     """Returns the addresses of a host.
 
     Args:
@@ -69,7 +69,7 @@ async def find(host: str, *, timeout_s: float, seen_at: str = "") -> Found:
         HostNotFoundError: the host has no address, or none was found in time.
     """
     if is_literal(host):
-        return Found(_literal_addresses(host))
+        return HostAddresses(_literal_addresses(host))
     look_up = _names.look_up(host)
     if seen_at and not look_up.known:
         look_up.known = _literal_addresses(seen_at)
@@ -88,10 +88,10 @@ async def find(host: str, *, timeout_s: float, seen_at: str = "") -> Found:
     return look_up.found()
 
 
-def find_blocking(host: str, *, timeout_s: float) -> Found:
+def find_blocking(host: str, *, timeout_s: float) -> HostAddresses:
     """As `find`, for a thread without an event loop."""
     if is_literal(host):
-        return Found(_literal_addresses(host))
+        return HostAddresses(_literal_addresses(host))
     look_up = _names.look_up(host)
     with contextlib.suppress(TimeoutError, OSError):  # `found` says what is wrong
         look_up.answer.result(look_up.longest_wait_s(timeout_s))
@@ -113,7 +113,7 @@ class _LookUp:
             return timeout_s
         return min(timeout_s, max(0.0, self._patience_ends_s - time.monotonic()))
 
-    def found(self) -> Found:
+    def found(self) -> HostAddresses:
         """Returns the answer, or the earlier one if there is none yet or the look-up has failed.
 
         Raises:
@@ -121,12 +121,12 @@ class _LookUp:
         """
         error = self.answer.exception() if self.answer.done() else None
         if self.answer.done() and error is None:
-            return Found(self.answer.result())
+            return HostAddresses(self.answer.result())
         reason = "no answer in time" if error is None else str(error)
-        trouble = f"the name {self.name} cannot be looked up: {reason}"
+        problem = f"the name {self.name} cannot be looked up: {reason}"
         if not self.known:
-            raise HostNotFoundError(trouble)
-        return Found(self.known, trouble)
+            raise HostNotFoundError(problem)
+        return HostAddresses(self.known, problem)
 
 
 class _Names:

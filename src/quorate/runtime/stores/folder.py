@@ -138,7 +138,7 @@ class FolderStore:
         """None for a file that was removed since its folder was read."""
         path = f"{self._root}/{name}"  # no `Path` and no `_translated`: this runs for each object
         try:
-            return os.stat(path).st_size  # noqa: PTH116 - see above
+            return os.stat(path).st_size  # noqa: PTH116 - `Path` is slow
         except FileNotFoundError:
             return None
         except OSError as error:

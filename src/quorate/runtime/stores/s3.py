@@ -5,7 +5,7 @@ threads would keep a stopping process alive.
 """
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -19,7 +19,6 @@ from botocore.exceptions import (
 from quorate.archive.object_store import ArchiveError, StoredObject
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
-from quorate.runtime.stores.read_ahead import ReadAhead
 from quorate.runtime.stores.s3_client import MAX_ATTEMPTS, Client, LazyClient, content_md5
 from quorate.runtime.stores.s3_errors import FAILURES, UnexpectedAnswerError, code_of, explained
 from quorate.storage.disk import Readable
@@ -27,6 +26,8 @@ from quorate.storage.disk import Readable
 PART_BYTES = 8 * 1024 * 1024
 """A larger object is sent in parts of this size, one at a time; beyond 78 GiB they are larger."""
 
+_RANGE_BYTES = 8 * 1024 * 1024
+"""How much of an object is fetched at once, and kept."""
 _MAX_PARTS = 10_000  # a limit of S3
 _MAX_REMOVED_AT_ONCE = 1000  # a limit of S3
 _FIRST_RANGE_BYTES = 256 * 1024
@@ -39,7 +40,7 @@ _PERMISSIONS = {
 }
 
 
-class _Download(NamedTuple):
+class _ObjectBytes(NamedTuple):
     """Bytes of an object, with its version, and the header `Content-Range` if they are a part."""
 
     data: bytes
@@ -116,11 +117,11 @@ class S3Store:
             except ClientError as error:
                 if code_of(error) != "InvalidRange":  # an empty object has no first byte
                     raise
-                first = _Download(b"", "", None)
+                first = _ObjectBytes(b"", "", None)
             size = len(first.data)
             if first.content_range is not None:
                 size = int(first.content_range.rpartition("/")[2])
-        yield ReadAhead(size, first.data, partial(self._read_range, name, first.etag))
+        yield _BufferedObject(size, first.data, partial(self._read_range, name, first.etag))
 
     def remove(self, names: Sequence[str]) -> None:
         for start in range(0, len(names), _MAX_REMOVED_AT_ONCE):
@@ -222,7 +223,7 @@ def _required(answer: dict[str, Any], field: str) -> Any:  # noqa: ANN401 - boto
     return answer[field]
 
 
-def _download(client: Client, **request: str) -> _Download:
+def _download(client: Client, **request: str) -> _ObjectBytes:
     """Repeats a request whose body breaks off; botocore repeats one only up to its headers."""
     attempts = 0
     while True:
@@ -231,7 +232,36 @@ def _download(client: Client, **request: str) -> _Download:
         with contextlib.closing(answer["Body"]) as body:
             etag = _required(answer, "ETag")
             try:
-                return _Download(body.read(), etag, answer.get("ContentRange"))
+                return _ObjectBytes(body.read(), etag, answer.get("ContentRange"))
             except (HTTPClientError, IncompleteReadError, urllib3.exceptions.HTTPError):
                 if attempts == MAX_ATTEMPTS:
                     raise
+
+
+class _BufferedObject:
+    """A `Readable` for one thread. It reads ahead, because each request is slow.
+
+    Args:
+        size: of the object.
+        beginning: its first bytes, as many as are known.
+        fetch: returns exactly the bytes from its first argument up to its second.
+    """
+
+    def __init__(self, size: int, beginning: bytes, fetch: Callable[[int, int], bytes]) -> None:
+        self.size = size
+        self._fetch = fetch
+        self._start = 0
+        self._buffer = beginning
+
+    def read_at(self, offset: int, length: int) -> bytes:
+        pieces = []
+        end = min(offset + length, self.size)
+        while offset < end:
+            if not self._start <= offset < self._start + len(self._buffer):
+                self._buffer = b""  # freed before the next one is read
+                self._buffer = self._fetch(offset, min(offset + _RANGE_BYTES, self.size))
+                self._start = offset
+            piece = self._buffer[offset - self._start : end - self._start]
+            pieces.append(piece)
+            offset += len(piece)
+        return b"".join(pieces)

@@ -41,7 +41,7 @@ _REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL---
 Parsed = TypeVar("Parsed")
 
 
-class AuthorityError(Exception):
+class CertificateAuthorityError(Exception):
     """A certificate cannot be made; the text says what to do."""
 
 
@@ -53,8 +53,10 @@ class Issued(NamedTuple):
     expires: datetime
 
 
-class Authority:
-    """Signs certificates and writes them into its folder. Every method can raise `AuthorityError`.
+class CertificateAuthority:
+    """Signs certificates and writes them into its folder.
+
+    Every method can raise `CertificateAuthorityError`.
 
     `days` count from `now`, which by default is the present. A certificate that replaces another
     one keeps its key, so a running node never reads a pair that does not match.
@@ -74,7 +76,7 @@ class Authority:
         self._key = _read(directory / "ca.key", _parse_key)
         own = [each for each in trusted if each.public_key() == self._key.public_key()]
         if not own:
-            raise AuthorityError(f"{directory / 'ca.key'} is not the key of {self.ca}")
+            raise CertificateAuthorityError(f"{directory / 'ca.key'} is not the key of {self.ca}")
         self._certificate = own[0]
 
     @classmethod
@@ -83,7 +85,7 @@ class Authority:
     ) -> Self:
         """Makes a new authority, unless the folder has one."""
         if any(os.path.lexists(directory / name) for name in ("ca.crt", "ca.key")):
-            raise AuthorityError(
+            raise CertificateAuthorityError(
                 f"{directory} has an authority, which is never overwritten: choose another folder"
             )
         key = ec.generate_private_key(ec.SECP256R1())
@@ -150,7 +152,9 @@ class Authority:
         """
         serials = [each.serial_number for each in self._copies() if each.subject == _name(name)]
         if not serials:
-            raise AuthorityError(f"the authority in {self.directory} has made no {name}.crt")
+            raise CertificateAuthorityError(
+                f"the authority in {self.directory} has made no {name}.crt"
+            )
         now = datetime.now(UTC) - _CLOCK_SKEW
         revoked = dict.fromkeys(serials, now) | self._revoked()
         builder = (
@@ -200,7 +204,9 @@ class Authority:
         try:
             certificate.verify_directly_issued_by(self._certificate)
         except (ValueError, TypeError, InvalidSignature):
-            raise AuthorityError(f"{path} was signed by another authority than {self.ca}") from None
+            raise CertificateAuthorityError(
+                f"{path} was signed by another authority than {self.ca}"
+            ) from None
         return certificate
 
     def _sign(
@@ -212,13 +218,15 @@ class Authority:
         now: datetime | None,
     ) -> Issued:
         if name.lower() == "ca":
-            raise AuthorityError("`ca` is the authority itself, which is never overwritten")
+            raise CertificateAuthorityError(
+                "`ca` is the authority itself, which is never overwritten"
+            )
         path, key_path = self.directory / f"{name}.crt", self.directory / f"{name}.key"
         revoked = self._revoked()
         if any(
             each.serial_number in revoked and each.public_key() == key for each in self._copies()
         ):
-            raise AuthorityError(
+            raise CertificateAuthorityError(
                 f"the key of {name} was revoked: delete {path} and {key_path}, and make them anew"
             )
         builder = (
@@ -308,9 +316,11 @@ def _read(path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
     try:
         return parse(path.read_bytes())
     except OSError as error:
-        raise AuthorityError(f"cannot read {path}: {explained(error)}") from None
+        raise CertificateAuthorityError(f"cannot read {path}: {explained(error)}") from None
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise AuthorityError(f"{path} is damaged, or `quorate cert` has not made it") from None
+        raise CertificateAuthorityError(
+            f"{path} is damaged, or `quorate cert` has not made it"
+        ) from None
 
 
 def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
@@ -332,4 +342,4 @@ def _write(path: Path, content: bytes, *, is_secret: bool = False) -> None:
         finally:
             draft.unlink(missing_ok=True)
     except OSError as error:
-        raise AuthorityError(f"cannot write {path}: {explained(error)}") from None
+        raise CertificateAuthorityError(f"cannot write {path}: {explained(error)}") from None

@@ -88,13 +88,13 @@ class Archiver:
         """Describes the archive as this node knows it."""
         memory = self._keeper.memory
         attempts = (self._rounds, self._snapshots.copies, self._snapshots.removals)
-        failed = next((each for each in attempts if each.trouble), self._rounds)
+        failed = next((each for each in attempts if each.error), self._rounds)
         return ArchiveStatus(
             location=self._log.archive.location,
             restorable_index=self._log.view.restorable_index,
             lag_ms=round((_now_s() - self._complete_at_s) * 1000) if self._is_behind else 0,
             is_writer=self._log.is_writer,
-            trouble=failed.trouble,
+            trouble=failed.error,
             failed_work=failed.work,
             lost_index=0 if memory.loss is None else memory.loss.last_index,
             gaps=memory.gaps,
@@ -129,7 +129,7 @@ class Archiver:
         if not copier.has_listed or began_at_s >= self._listed_at_s + period_s:
             await self._list()
         if not copier.is_writer and (copier.logged_index < due or copier.is_broken):
-            if self._rounds.trouble:  # the writer had its time during the pause after the failure
+            if self._rounds.error:  # the writer had its time during the pause after the failure
                 await self._list()
             elif copier.logged_index >= min(due, copier.view.last_index):
                 # Otherwise the writer has gone on behind entries that it did not have.

@@ -16,25 +16,24 @@ class Attempts:
         work: see `ArchiveStatus.failed_work`.
 
     Attributes:
-        work: see above.
-        trouble: why the last attempt has failed; empty if it has not.
+        error: why the last attempt has failed; empty if it has not.
     """
 
     def __init__(self, work: str) -> None:
         self.work = work
-        self.trouble = ""
+        self.error = ""
 
     async def run(self, work: Awaitable[None]) -> bool:
         """Returns whether the work has succeeded."""
-        is_first_failure = not self.trouble
+        is_first_failure = not self.error
         try:
             await work
         except (ArchiveError, StorageError) as error:
-            self.trouble = str(error)
+            self.error = str(error)
         except Exception as error:  # the store's library may raise anything; clients go on
-            self.trouble = f"unexpected failure: {error!r}"
+            self.error = f"unexpected failure: {error!r}"
             if is_first_failure:
                 log.exception("the node cannot archive, and will try again")
         else:
-            self.trouble = ""
-        return not self.trouble
+            self.error = ""
+        return not self.error

@@ -80,7 +80,7 @@ class LogCopier:
         return self._raft.has_committed_more_than(PIECE_BYTES, after=self.logged_index)
 
     async def list(self) -> None:
-        """Takes in what other nodes have written."""
+        """Reads what other nodes have written."""
         logged_before = self.logged_index
         if await self._losses.check_return():
             self._bookmark = None

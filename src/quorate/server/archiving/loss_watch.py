@@ -44,7 +44,7 @@ class LossWatch:
         return None if loss is None else loss.reached
 
     async def add_marker(self) -> None:
-        """Writes the object that tells this archive from one that is begun anew in its place."""
+        """Writes the object that tells this archive from one that is begun again in its place."""
         marker = self._keeper.memory.marker or MARKERS + secrets.token_hex(8)
         await in_background(partial(self._archive.add_marker, marker))
         self._keeper.update(replace(self._keeper.memory, marker=marker))
@@ -74,7 +74,7 @@ class LossWatch:
         self._keeper.update(self._keeper.memory.with_witnesses(parts))
 
     async def check_known_gaps(self) -> None:
-        """Drops gaps that were filled, or removed with the moments before them."""
+        """Drops gaps that were filled, or removed with the points in time before them."""
         remaining: list[Gap] = []
         for gap in self._keeper.memory.gaps:
             remaining += await self._find_gaps(after=gap.first - 1, until=gap.last + 1)
@@ -82,7 +82,7 @@ class LossWatch:
             self._keeper.update(self._keeper.memory.with_gaps(remaining))
 
     async def follow(self, view: ArchiveView) -> None:
-        """Takes in the archive's progress. A snapshot may have bridged a gap.
+        """Notes the archive's progress. A snapshot may have bridged a gap.
 
         The archive also goes back, if a piece after its newest snapshot is removed.
         """

@@ -25,7 +25,7 @@ class ArchiveSettings:
     Attributes:
         store: has a folder for each cluster.
         hold_bytes: of the log that a node keeps for the archive.
-        keep_ms: moments of this age stay restorable; None to remove nothing.
+        keep_ms: points in time of this age stay restorable; None to remove nothing.
     """
 
     store: ObjectStore

@@ -74,7 +74,7 @@ class SnapshotCopier:
         if not self._log.is_broken:
             self._broken_since_s = None
             if not self._log.is_writer:
-                self.copies.trouble = self.removals.trouble = ""
+                self.copies.error = self.removals.error = ""
             return self._log.is_writer
         if self._broken_since_s is None:
             self._broken_since_s = now_s

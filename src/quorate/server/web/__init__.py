@@ -1,1 +1,1 @@
-"""A node's HTTP port: health checks, metrics, and the page."""
+"""A node's HTTP port: health checks, metrics, and the web console."""

@@ -9,10 +9,10 @@ from quorate.admin.backup_client import (
     backup_pieces,
     prepare_backup,
 )
+from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import Download, HttpError, HttpResponse
 from quorate.server.web.node_client import NodeClient, http_error
 from quorate.server.web.operations import SNAPSHOT_TIMEOUT_S
-from quorate.server.web.visit import Visit
 from quorate.storage.backup import cluster_in_file_name
 
 _STATUSES = {
@@ -22,19 +22,19 @@ _STATUSES = {
 }
 
 
-async def download(visit: Visit) -> HttpResponse:
+async def download(call: ApiCall) -> HttpResponse:
     """Answers an archive with every write that was acknowledged before the request."""
     try:
-        backup = await prepare_backup(visit.client, timeout_s=SNAPSHOT_TIMEOUT_S)
+        backup = await prepare_backup(call.client, timeout_s=SNAPSHOT_TIMEOUT_S)
     except BackupRefusedError as error:
         raise _http_error(error) from error
     except BackupStalledError as error:
         raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, f"{error}: use another node") from error
-    identity = visit.store.identity
+    identity = call.store.identity
     cluster = cluster_in_file_name(identity.cluster_id)
     name = f"{cluster}-node-{identity.node}-index-{backup.last_index}.tar"
     return HttpResponse(
-        Download(backup.size, _pieces(visit.client, backup.size)),
+        Download(backup.size, _pieces(call.client, backup.size)),
         "application/x-tar",
         headers=(("Content-Disposition", f'attachment; filename="{name}"'),),
     )

@@ -1,4 +1,4 @@
-"""The calls by which the page lists keys and shows their values, a bounded part at a time."""
+"""The calls by which the web console lists keys and shows values, a bounded part at a time."""
 
 import re
 from collections import Counter
@@ -7,9 +7,9 @@ from typing import Annotated
 
 import msgspec
 
+from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import HttpError, HttpResponse, json_response
 from quorate.server.web.node_client import NodeClient, checked
-from quorate.server.web.visit import Visit
 
 SCAN_COUNT = 250
 MAX_SCANS = 40
@@ -54,9 +54,9 @@ class _Cut(msgspec.Struct):
     size: int
 
 
-async def list_keys(visit: Visit) -> HttpResponse:
+async def list_keys(call: ApiCall) -> HttpResponse:
     """Answers the keys with a prefix. Unless a text is searched, longer prefixes are grouped."""
-    search, client = visit.arguments(_Search), visit.client
+    search, client = call.arguments(_Search), call.client
     await _select(client, search.database)
     pattern = _literal(search.prefix) + b"*"
     if search.contains:
@@ -77,9 +77,9 @@ async def list_keys(visit: Visit) -> HttpResponse:
     return json_response({"keys": keys, "groups": list(groups.items()), "cursor": cursor.decode()})
 
 
-async def show_key(visit: Visit) -> HttpResponse:
+async def show_key(call: ApiCall) -> HttpResponse:
     """Answers what a key is, and the rows of its value from a cursor on."""
-    lookup, client = visit.arguments(_Lookup), visit.client
+    lookup, client = call.arguments(_Lookup), call.client
     key = lookup.key
     await _select(client, lookup.database)
     kind, ttl_ms, memory = await client.pipeline(

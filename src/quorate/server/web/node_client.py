@@ -17,7 +17,7 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 MAX_REPLY_BYTES = 8 * 1024 * 1024
 """Of the replies to commands that are sent together. More would take too long to copy."""
 
-Words = tuple[bytes | str | int, ...]
+Arguments = tuple[bytes | str | int, ...]
 
 _EMPTY_READ = Read(EMPTY_QUERY)
 _STATUSES = {
@@ -66,7 +66,7 @@ class NodeClient:
         """Returns the reply to a command, or raises `HttpError` if it is an error."""
         return checked((await self.pipeline(arguments))[0])
 
-    async def pipeline(self, *commands: Words) -> list[ReceivedReply]:
+    async def pipeline(self, *commands: Arguments) -> list[ReceivedReply]:
         """Returns the replies to commands, errors included."""
         self._submit(b"".join(encode_command(*arguments) for arguments in commands))
         return await self._take_replies(len(commands))
@@ -121,7 +121,7 @@ class NodeClient:
     # ------------------------------------------------------------------ `ClientConnection`
 
     def send(self, data: bytes) -> None:
-        """Takes in replies."""
+        """Parses replies."""
         self._reply_bytes += len(data)
         if self._reply_bytes > MAX_REPLY_BYTES:
             self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")

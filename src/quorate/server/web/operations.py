@@ -23,9 +23,9 @@ from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
+from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import HttpError, HttpResponse, text_response
-from quorate.server.web.node_client import Words, checked, http_error
-from quorate.server.web.visit import Visit
+from quorate.server.web.node_client import Arguments, checked, http_error
 
 ORDER_TIMEOUT_S = 30.0
 NEW_NODE_TIMEOUT_S = 5.0
@@ -41,7 +41,7 @@ class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Removed(_Chosen):
     data_id: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    """Of the member that the page has shown."""
+    """Of the member that the console has shown."""
 
 
 class _New(msgspec.Struct, forbid_unknown_fields=True):
@@ -49,49 +49,49 @@ class _New(msgspec.Struct, forbid_unknown_fields=True):
     learner: bool = False
 
 
-async def transfer(visit: Visit) -> HttpResponse:
+async def transfer(call: ApiCall) -> HttpResponse:
     """Makes a voter the leader."""
-    node = visit.arguments(_Chosen).node
-    await _check_may_order(visit, "TRANSFER")
-    await _carry_out(visit, transfer_to(node))
+    node = call.arguments(_Chosen).node
+    await _check_may_order(call, "TRANSFER")
+    await _carry_out(call, transfer_to(node))
     return text_response(f"node {node} leads")
 
 
-async def remove(visit: Visit) -> HttpResponse:
+async def remove(call: ApiCall) -> HttpResponse:
     """Removes another member."""
-    chosen = visit.arguments(_Removed)
+    chosen = call.arguments(_Removed)
     node = chosen.node
-    await _check_may_order(visit, "REMOVE")
-    meant = member_of(visit.node.status(), node)
+    await _check_may_order(call, "REMOVE")
+    meant = member_of(call.node.status(), node)
     if meant is None:
         raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
     if chosen.data_id not in {"", meant.data_id}:
         text = f"member {node} was replaced meanwhile, and is not removed: look at the members"
         raise HttpError(HTTPStatus.CONFLICT, text)
-    if node == visit.store.identity.node:
+    if node == call.store.identity.node:
         text = f"node {node} could not confirm its own removal: use the page of another node"
         raise HttpError(HTTPStatus.CONFLICT, text)
-    await _carry_out(visit, removal(meant))
+    await _carry_out(call, removal(meant))
     return text_response(f"node {node} is no longer a member: stop it if it is running")
 
 
-async def add(visit: Visit) -> HttpResponse:
+async def add(call: ApiCall) -> HttpResponse:
     """Adds the node at a client address, and does not wait until it has caught up."""
-    wanted = visit.arguments(_New)
-    await _check_may_order(visit, "ADD")
-    new = await _new_node(visit, wanted.address)
-    await _carry_out(visit, addition(new, learner=wanted.learner, waits_for_vote=False))
+    wanted = call.arguments(_New)
+    await _check_may_order(call, "ADD")
+    new = await _new_node(call, wanted.address)
+    await _carry_out(call, addition(new, learner=wanted.learner, waits_for_vote=False))
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
     return text_response(f"node {new.id} is a member{vote}")
 
 
-async def snapshot(visit: Visit) -> HttpResponse:
+async def snapshot(call: ApiCall) -> HttpResponse:
     """Has this node take a snapshot of everything that it has applied, and waits for that."""
-    goal = visit.node.status().last_applied
-    await visit.client.call("QUORATE.SNAPSHOT")
+    goal = call.node.status().last_applied
+    await call.client.call("QUORATE.SNAPSHOT")
     for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
         await asyncio.sleep(_POLL_S)
-        status = visit.node.status()
+        status = call.node.status()
         if status.snapshot_index >= goal:
             index = status.snapshot_index
             return text_response(f"node {status.id} has a snapshot up to index {index}")
@@ -102,20 +102,20 @@ async def snapshot(visit: Visit) -> HttpResponse:
     raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, text)
 
 
-async def _check_may_order(visit: Visit, subcommand: str) -> None:
+async def _check_may_order(call: ApiCall, subcommand: str) -> None:
     """Checks the permission before anything is told to the user, or done in its name.
 
     The node checks permissions first, and executes no order for node 0.
     """
-    await visit.check_admitted()  # a full node answers ERR too
-    (reply,) = await visit.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
+    await call.check_admitted()  # a full node answers ERR too
+    (reply,) = await call.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
     if not (isinstance(reply, ErrorReply) and reply.code in {"ERR", "NOTLEADER"}):
         checked(reply)
 
 
-async def _carry_out(visit: Visit, order: Order) -> None:
+async def _carry_out(call: ApiCall, order: Order) -> None:
     try:
-        await carry_out(order, _OwnNodeChannel(visit))
+        await carry_out(order, _OwnNodeChannel(call))
     except CommandFailure as error:
         raise HttpError(HTTPStatus.CONFLICT, str(error)) from error
 
@@ -126,15 +126,15 @@ class _OwnNodeChannel:
     The effect is awaited in this node's status, because the console shows that status next.
     """
 
-    def __init__(self, visit: Visit) -> None:
-        self._visit = visit
+    def __init__(self, call: ApiCall) -> None:
+        self._call = call
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + ORDER_TIMEOUT_S
         self._repeat_at = self._now()
         self._complaint = "there is no leader"
 
     async def observe(self, _order: Order, _earlier: set[Receipt]) -> NodeStatus:
-        return self._visit.node.status()
+        return self._call.node.status()
 
     async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
         if seen.leader is None or self._now() < self._repeat_at:
@@ -162,8 +162,8 @@ class _OwnNodeChannel:
     async def _ask_leader(self, order: Order, own: NodeStatus) -> object:
         """Sends an order with the stamp of the leader that this node knows; returns the reply."""
         assert own.leader is not None
-        client, leader = self._visit.client, own
-        route: Words = ()
+        client, leader = self._call.client, own
+        route: Arguments = ()
         if own.leader != own.id:
             route = ("QUORATE.ASK", own.leader)
             (reply,) = await client.pipeline((*route, "QUORATE.STATUS"))
@@ -179,7 +179,7 @@ class _OwnNodeChannel:
         return reply
 
 
-async def _new_node(visit: Visit, text: str) -> NodeStatus:
+async def _new_node(call: ApiCall, text: str) -> NodeStatus:
     """Returns the status of a node that may become a member."""
     try:
         address = clean_address(text)
@@ -187,10 +187,10 @@ async def _new_node(visit: Visit, text: str) -> NodeStatus:
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
     try:
-        new = await read_status(address, timeout_s=NEW_NODE_TIMEOUT_S, access=visit.access)
+        new = await read_status(address, timeout_s=NEW_NODE_TIMEOUT_S, access=call.access)
     except NoAnswerError as error:
         advice = "start the node there with `quorate serve --join`, and log in here as `default`"
         raise HttpError(HTTPStatus.BAD_GATEWAY, f"{error}: {advice}") from error
-    if problem := why_not_addable(new, address, visit.node.status()):
+    if problem := why_not_addable(new, address, call.node.status()):
         raise HttpError(HTTPStatus.CONFLICT, problem)
     return new

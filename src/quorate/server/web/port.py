@@ -18,7 +18,7 @@ from quorate.server.ports.handshakes import Handshakes
 from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.process.setup import http_connection_limit
-from quorate.server.web.conversation import CLIENT_TIMEOUT_S, Conversation, Route
+from quorate.server.web.http_connection import CLIENT_TIMEOUT_S, HttpConnection, RequestHandler
 from quorate.server.web.stream import HttpStream
 
 log = logging.getLogger("quorate")
@@ -27,20 +27,20 @@ log = logging.getLogger("quorate")
 @contextlib.asynccontextmanager
 async def serving_http(
     addresses: Sequence[str],
-    route: Route,
+    handler: RequestHandler,
     tls: NodeTls | None,
     *,
     timeout_s: float = CLIENT_TIMEOUT_S,
 ) -> AsyncIterator[Listeners]:
     """Serves HTTP on these addresses, if there are any, until the context is left.
 
-    With TLS, each address takes both HTTPS and plain HTTP; the route decides what each may do.
+    With TLS, each address takes both HTTPS and plain HTTP; the handler decides what each may do.
 
     Raises:
         CannotListenError: an address cannot be used.
     """
     limit = http_connection_limit()
-    connections = _Connections(route, limit=limit, timeout_s=timeout_s)
+    connections = _HttpConnections(handler, limit=limit, timeout_s=timeout_s)
     new_stream = partial(HttpStream, connections.add)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(connections.close)
@@ -66,15 +66,15 @@ async def serving_http(
 
 class _Open(NamedTuple):
     origin: str
-    conversation: Conversation
+    conversation: HttpConnection
     task: asyncio.Task[None]
 
 
-class _Connections:
+class _HttpConnections:
     """The open connections, the oldest first."""
 
-    def __init__(self, route: Route, *, limit: int, timeout_s: float) -> None:
-        self._route = route
+    def __init__(self, handler: RequestHandler, *, limit: int, timeout_s: float) -> None:
+        self._handler = handler
         self._limit = limit
         self._timeout_s = timeout_s
         self._open: dict[HttpStream, _Open] = {}
@@ -82,7 +82,7 @@ class _Connections:
         self._log = ConnectionLog("HTTP")
 
     def add(self, stream: HttpStream) -> None:
-        conversation = Conversation(stream, self._route, timeout_s=self._timeout_s)
+        conversation = HttpConnection(stream, self._handler, timeout_s=self._timeout_s)
         task = asyncio.create_task(conversation.run())
         self._tasks.add(task)
         task.add_done_callback(partial(self._ended, stream))

@@ -16,6 +16,7 @@ from quorate.server.web.admission import (
     check_transport,
     credentials_in,
 )
+from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import (
     Download,
     HttpError,
@@ -25,7 +26,6 @@ from quorate.server.web.messages import (
 )
 from quorate.server.web.node_client import NodeClient
 from quorate.server.web.readiness import why_not_ready
-from quorate.server.web.visit import Visit
 
 _CONTENT_TYPES = {
     "css": "text/css; charset=utf-8",
@@ -35,7 +35,7 @@ _CONTENT_TYPES = {
 }
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="Quorate", charset="UTF-8"'),)
 
-_Handler = Callable[[Visit], Awaitable[HttpResponse]]
+_Handler = Callable[[ApiCall], Awaitable[HttpResponse]]
 
 
 class Site:
@@ -77,7 +77,7 @@ class Site:
             self._running, self._absence = None, "the node is stopping"
 
     async def answer(self, request: HttpRequest, resources: contextlib.ExitStack) -> HttpResponse:
-        """Answers a request; see `Route`."""
+        """Answers a request; see `RequestHandler`."""
         path = request.path
         if path in {"/livez", "/readyz"}:
             _check_method(request, "GET", "HEAD", "OPTIONS")  # HAProxy's default
@@ -89,15 +89,17 @@ class Site:
         if path in self._calls:
             _check_method(request, "POST")
             check_same_origin(request)
-            return await self._visit(self._calls[path], request, resources)
+            return await self._call(self._calls[path], request, resources)
         if path != "/metrics":
             text = "there is no such path: use /, /livez, /readyz or /metrics"
             raise HttpError(HTTPStatus.NOT_FOUND, text)
         _check_method(request, "GET", "HEAD")
         try:
-            return await self._visit(views.metrics, request, resources)
+            return await self._call(views.metrics, request, resources)
         except HttpError as error:
-            if error.status == HTTPStatus.UNAUTHORIZED:  # not for the page, which has its own form
+            if (
+                error.status == HTTPStatus.UNAUTHORIZED
+            ):  # not for the console, which has its own form
                 error.headers = _CHALLENGE
             raise
 
@@ -111,7 +113,7 @@ class Site:
             return text_response("ready")
         return text_response(f"not ready: {reason}", HTTPStatus.SERVICE_UNAVAILABLE)
 
-    async def _visit(
+    async def _call(
         self, handler: _Handler, request: HttpRequest, resources: contextlib.ExitStack
     ) -> HttpResponse:
         running = self._running
@@ -126,7 +128,7 @@ class Site:
                 check_host(request, self._own_names)
             if access.login:  # alone: after a refusal, other commands would run as `default`
                 await client.call(*access.login)
-            response = await handler(Visit(request, client, access, running.node, running.store))
+            response = await handler(ApiCall(request, client, access, running.node, running.store))
             if isinstance(response.body, Download):  # its pieces come through the client
                 resources.push(stack.pop_all())
             return response
@@ -139,7 +141,7 @@ def _check_method(request: HttpRequest, *methods: str) -> None:
 
 
 def _load_assets() -> dict[str, HttpResponse]:
-    """Reads the files of the page once, so that no request names a file or waits for the disk."""
+    """Reads the console's files once, so that no request names a file or waits for the disk."""
     assets = {
         f"/{file.name}": HttpResponse(file.read_bytes(), _CONTENT_TYPES[suffix])
         for file in (files(__package__) / "assets").iterdir()

@@ -21,7 +21,6 @@ class HttpStream(asyncio.BufferedProtocol):
         tls: after its handshake; None for plain text.
 
     Attributes:
-        tls: see above.
         host: the client's IP address.
         addresses: of the client, and the one that it has connected to; each `HOST:PORT`.
         lost: done when the connection has ended.

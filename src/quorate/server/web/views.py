@@ -1,4 +1,4 @@
-"""The calls by which the page looks at the cluster and at this node."""
+"""The calls by which the web console looks at the cluster and at this node."""
 
 from itertools import islice
 
@@ -7,34 +7,34 @@ from quorate.client.connection.ask import cluster_of, leader_among, parse_status
 from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
+from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import HttpResponse, json_response
-from quorate.server.web.visit import Visit
 
 MAX_SHOWN_CLIENTS = 500
 MAX_SLOW_COMMANDS = 128
-_ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another page, and for an operator
+_ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another console, and for an operator
 
 
-async def login(visit: Visit) -> HttpResponse:
-    """Says who the user is, and which node this is."""
-    await visit.check_admitted()
-    identity = visit.store.identity
-    user = visit.user.decode(errors="replace")
+async def login(call: ApiCall) -> HttpResponse:
+    """Returns the name of the user, and the number of this node."""
+    await call.check_admitted()
+    identity = call.store.identity
+    user = call.user.decode(errors="replace")
     return json_response({"user": user, "node": identity.node, "cluster": identity.cluster_id})
 
 
-async def metrics(visit: Visit) -> HttpResponse:
+async def metrics(call: ApiCall) -> HttpResponse:
     """Answers in the text format of Prometheus."""
-    text = await visit.client.call("QUORATE.METRICS")
+    text = await call.client.call("QUORATE.METRICS")
     return HttpResponse(text, "text/plain; version=0.0.4; charset=utf-8")
 
 
-async def cluster(visit: Visit) -> HttpResponse:
+async def cluster(call: ApiCall) -> HttpResponse:
     """Answers the statuses of all members, and what `quorate explain` finds in them."""
-    own = parse_status(await visit.client.call("QUORATE.STATUS"))
+    own = parse_status(await call.client.call("QUORATE.STATUS"))
     assert own is not None
-    statuses, troubles = await _ask_members(visit, own)
-    findings, serves = explanation(statuses, troubles)
+    statuses, errors = await _ask_members(call, own)
+    findings, serves = explanation(statuses, errors)
     return json_response(
         {
             "serves": serves,
@@ -45,28 +45,28 @@ async def cluster(visit: Visit) -> HttpResponse:
     )
 
 
-async def _ask_members(visit: Visit, own: NodeStatus) -> tuple[list[NodeStatus], dict[str, str]]:
+async def _ask_members(call: ApiCall, own: NodeStatus) -> tuple[list[NodeStatus], dict[str, str]]:
     """Returns the statuses by id, and by client address why the other members have none."""
-    statuses, troubles = [own], {}
+    statuses, errors = [own], {}
     others = [member for member in own.members if member.id != own.id]
     for start in range(0, len(others), _ASKED_TOGETHER):
         members = others[start : start + _ASKED_TOGETHER]
         questions = [("QUORATE.ASK", member.id, "QUORATE.STATUS") for member in members]
-        for member, reply in zip(members, await visit.client.pipeline(*questions), strict=True):
+        for member, reply in zip(members, await call.client.pipeline(*questions), strict=True):
             status = parse_status(reply) if isinstance(reply, bytes) else None
             if status is not None and cluster_of(status).matches(cluster_of(own)):
                 statuses.append(status)
             elif isinstance(reply, ErrorReply):
-                troubles[member.client_address] = reply.text
+                errors[member.client_address] = reply.text
             else:
-                troubles[member.client_address] = "no node of this cluster answers there"
-    return sorted(statuses, key=lambda status: status.id), troubles
+                errors[member.client_address] = "no node of this cluster answers there"
+    return sorted(statuses, key=lambda status: status.id), errors
 
 
-async def clients(visit: Visit) -> HttpResponse:
+async def clients(call: ApiCall) -> HttpResponse:
     """Answers the fields of `CLIENT LIST`, without the connection that asks."""
-    lines = (await visit.client.call("CLIENT", "LIST")).splitlines()
-    others = (line for line in lines if not line.startswith(b"id=%d " % visit.client.id))
+    lines = (await call.client.call("CLIENT", "LIST")).splitlines()
+    others = (line for line in lines if not line.startswith(b"id=%d " % call.client.id))
     shown = [
         dict(field.partition("=")[::2] for field in line.decode(errors="replace").split(" "))
         for line in islice(others, MAX_SHOWN_CLIENTS)
@@ -74,8 +74,8 @@ async def clients(visit: Visit) -> HttpResponse:
     return json_response({"count": len(lines) - 1, "clients": shown})
 
 
-async def slow_commands(visit: Visit) -> HttpResponse:
+async def slow_commands(call: ApiCall) -> HttpResponse:
     """Answers the entries of `SLOWLOG GET`, the newest first."""
     names = ("id", "date_s", "duration_us", "words", "address", "name")
-    entries = await visit.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
+    entries = await call.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
     return json_response([dict(zip(names, entry, strict=True)) for entry in entries])

@@ -30,7 +30,7 @@ _MAX_REQUESTS_PER_TICK = 2_000
 _CHECK_S = 0.1
 
 
-class Recorder(Protocol):
+class LoadRecorder(Protocol):
     """Learns the outcome of each request. Times are microseconds of `monotonic_us`."""
 
     def answered(self, due_us: int, now_us: int) -> None: ...
@@ -51,7 +51,7 @@ class Load:
     """
 
     def __init__(
-        self, recorder: Recorder, *, timeout_s: float, expected: bytes | None = None
+        self, recorder: LoadRecorder, *, timeout_s: float, expected: bytes | None = None
     ) -> None:
         self.lost = 0
         self._recorder = recorder

@@ -64,8 +64,8 @@ def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
     for arguments, reply in zip(commands, replies, strict=True):
         # WRONGTYPE shows that a writer has replaced the key; the switch notices that.
         if isinstance(reply, Exception) and not str(reply).startswith("WRONGTYPE"):
-            whose = "source" if isinstance(side, Source) else "cluster"
-            raise ImportFailedError(f"the {whose} refuses {arguments[0].decode()}: {reply}")
+            side_name = "source" if isinstance(side, Source) else "cluster"
+            raise ImportFailedError(f"the {side_name} refuses {arguments[0].decode()}: {reply}")
     return replies
 
 

@@ -34,13 +34,13 @@ _OF_KEY = 0
 _EARLIEST_MS = -(2**63)
 
 
-class Deadlines:
+class HeldDeadlines:
     """The true deadlines of what an import has written.
 
     Args:
         ledger: keeps them.
         target: the cluster.
-        stale: gets the keys that may have expired too early, so that they are fetched anew.
+        stale: gets the keys that may have expired too early, so that they are fetched again.
         console: for progress.
         hold_ms: how far ahead deadlines are held.
     """

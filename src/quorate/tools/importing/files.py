@@ -33,7 +33,7 @@ class _AppendOnlyError(SourceError):
     """The data has commands, which can only be read from a plain file."""
 
 
-class _Rewound(io.RawIOBase):
+class _PeekedStream(io.RawIOBase):
     """A stream, with the bytes in front that were read from it to tell its kind."""
 
     def __init__(self, head: bytes, rest: IO[bytes] | gzip.GzipFile) -> None:
@@ -51,7 +51,7 @@ class _Rewound(io.RawIOBase):
 
 def _with_head(stream: IO[bytes] | gzip.GzipFile) -> tuple[bytes, IO[bytes]]:
     head = stream.read(_HEAD_BYTES)
-    return head, io.BufferedReader(_Rewound(head, stream))
+    return head, io.BufferedReader(_PeekedStream(head, stream))
 
 
 def records_in(

@@ -9,8 +9,8 @@ from quorate.tools.importing.loader import RECORDS_PER_REPORT, Loader, load_code
 from quorate.tools.importing.mirror import Mirror
 from quorate.tools.importing.replica_link import ReplicaLink
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, counted, named
-from quorate.tools.importing.source import Fetched, Position, Source
-from quorate.tools.importing.spool import Spool
+from quorate.tools.importing.source import Fetched, Source, SourcePosition
+from quorate.tools.importing.spool import ChangeSpool
 from quorate.tools.importing.target import Target, check_fatal
 from quorate.transfer.rdb import read_dump
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, UnsupportedRecord
@@ -24,7 +24,7 @@ RECORDS_PER_ADVANCE = 5_000
 _WAIT_S = 0.1
 
 
-class Follower:
+class SourceFollower:
     """Loads the snapshot of a source, and follows its changes.
 
     Args:
@@ -43,7 +43,7 @@ class Follower:
         self,
         source: Source,
         link: ReplicaLink,
-        spool: Spool,
+        spool: ChangeSpool,
         parser: ChangeParser,
         target: Target,
         mirror: Mirror,
@@ -97,13 +97,13 @@ class Follower:
         if self._mirror.skipped.add(key):
             self._omissions.omit(named(key), reason)
 
-    def reach(self, position: Position) -> None:
+    def reach(self, position: SourcePosition) -> None:
         """Applies the changes up to a position, and none behind it."""
         for steps in self._steps_before(position):
             self._mirror.apply(steps, position.time_ms)
             self._acknowledge()
 
-    def reach_without_writes(self, position: Position) -> bool:
+    def reach_without_writes(self, position: SourcePosition) -> bool:
         """Does as `reach` while keys only expire. Returns False before a write of a client."""
         for steps in self._steps_before(position):
             commands = [command for step in steps for command in step.commands]
@@ -113,7 +113,7 @@ class Follower:
             self._mirror.apply(steps, position.time_ms)
         return True
 
-    def _steps_before(self, position: Position) -> Iterator[list[Step]]:
+    def _steps_before(self, position: SourcePosition) -> Iterator[list[Step]]:
         self._link.check()
         if self._link.history not in position.histories or position.offset < self._read:
             raise ImportFailedError(
@@ -182,7 +182,7 @@ class Follower:
         mirror.deadlines.advance()
 
     def _replace_libraries(self) -> None:
-        """Loads all libraries anew. No key depends on them, so they need no position."""
+        """Loads all libraries again. No key depends on them, so they need no position."""
         self._mirror.are_libraries_stale = False
         codes = self._source.libraries()
         for name in filter(None, self._libraries):

@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import IO
 
 from quorate.tools.importing.clocks import warn_if_clocks_differ
-from quorate.tools.importing.follower import Follower
+from quorate.tools.importing.follower import SourceFollower
 from quorate.tools.importing.ledger import open_ledger, temporary_files_failed
 from quorate.tools.importing.loader import check
 from quorate.tools.importing.mirror import Mirror
 from quorate.tools.importing.replica_link import ReplicaLink
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, counted
 from quorate.tools.importing.source import Source
-from quorate.tools.importing.spool import Spool
+from quorate.tools.importing.spool import ChangeSpool
 from quorate.tools.importing.switch import Switch, SwitchPlan
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.tools.importing.unsent import UnsentChanges
@@ -102,7 +102,9 @@ class LiveImport:
     def _move(self, snapshot: IO[bytes], stack: contextlib.ExitStack) -> None:
         source, target, console = self._source, self._target, self._console
         ledger = stack.enter_context(contextlib.closing(open_ledger(self._directory)))
-        spool = stack.enter_context(contextlib.closing(Spool(self._directory, self._spool_limit)))
+        spool = stack.enter_context(
+            contextlib.closing(ChangeSpool(self._directory, self._spool_limit))
+        )
         watch = stack.enter_context(contextlib.closing(SourceWatch(source.address, source.access)))
         watch.start(source)
         unsent = UnsentChanges(source, target, console)
@@ -118,7 +120,7 @@ class LiveImport:
 
         mirror = Mirror(source, target, ledger, self._omissions, console)
         parser = ChangeParser(offset, database)
-        follower = Follower(
+        follower = SourceFollower(
             source,
             link,
             spool,

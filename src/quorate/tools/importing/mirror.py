@@ -2,7 +2,7 @@
 
 The cluster has the source's value of every key, but for four sets:
 
-* *stale* keys: a command could not be repeated. They are fetched anew.
+* *stale* keys: a command could not be repeated. They are fetched again.
 * *skipped* keys: the cluster cannot take them.
 * *foreign* keys: the cluster had them before, and the source has not.
 * *hidden* keys: the source has them, but would not give them out, because they had expired. If it
@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from quorate.client.core.pipelines.sender import counted
 from quorate.kv.data.keyspace import DATABASES
 from quorate.protocol.doubles import parse_double
-from quorate.tools.importing.deadlines import Deadlines
+from quorate.tools.importing.deadlines import HeldDeadlines
 from quorate.tools.importing.ledger import KeySet
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, quoted
 from quorate.tools.importing.source import Source
@@ -28,7 +28,7 @@ from quorate.transfer.replication import Step
 from quorate.transfer.translation import Key
 
 
-class _Change(NamedTuple):
+class _QueuedChange(NamedTuple):
     arguments: Words
     written: list[Key]
     read: list[Key]
@@ -38,7 +38,7 @@ class Mirror:
     """Applies steps. The order holds within each database, and for commands on several.
 
     Attributes:
-        stale: see above, as for `skipped`, `foreign` and `hidden`.
+        stale: the keys to fetch again. The module also describes `skipped`, `foreign` and `hidden`.
         deadlines: of all keys.
         are_libraries_stale: whether the source has changed its libraries.
         writes: how many commands came from clients of the source, and not from its expiry.
@@ -57,7 +57,7 @@ class Mirror:
         self.skipped = KeySet(ledger, "skipped")
         self.foreign = KeySet(ledger, "foreign_keys")
         self.hidden = KeySet(ledger, "hidden")
-        self.deadlines = Deadlines(ledger, target, self.stale, console)
+        self.deadlines = HeldDeadlines(ledger, target, self.stale, console)
         self.are_libraries_stale = False
         self.writes = self.bitfields = 0
         self._source = source
@@ -65,13 +65,13 @@ class Mirror:
         self._omissions = omissions
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
         self._expiring_hash: Key | None = None
-        self._queues: dict[int, list[list[_Change]]] = {}
+        self._queues: dict[int, list[list[_QueuedChange]]] = {}
         """By database; each inner list takes effect at one instant."""
 
     def apply(self, steps: list[Step], source_time_ms: int) -> None:
         """Executes steps that the source has made before this date."""
         for step in steps:
-            together: list[_Change] = []
+            together: list[_QueuedChange] = []
             last = 0
             for database, arguments in step.commands:
                 if database != last or arguments[0] in translation.ON_DATABASES:
@@ -89,11 +89,13 @@ class Mirror:
             self._enqueue(last, together)
         self._flush()
 
-    def _enqueue(self, database: int, together: list[_Change]) -> None:
+    def _enqueue(self, database: int, together: list[_QueuedChange]) -> None:
         if together:
             self._queues.setdefault(database, []).append(together)
 
-    def _changes_of(self, database: int, arguments: Words, source_time_ms: int) -> list[_Change]:
+    def _changes_of(
+        self, database: int, arguments: Words, source_time_ms: int
+    ) -> list[_QueuedChange]:
         name = arguments[0]
         if name in translation.WITHOUT_EFFECT:
             return []
@@ -121,7 +123,9 @@ class Mirror:
             self._mark_stale(written)
             return []
         self.deadlines.follow(commands[0], written, read)
-        return [_Change(self.deadlines.hold(database, each), written, read) for each in commands]
+        return [
+            _QueuedChange(self.deadlines.hold(database, each), written, read) for each in commands
+        ]
 
     def is_write(self, database: int, arguments: Words, source_time_ms: int) -> bool:
         """Whether a command changes data, and is not the expiry of a key or of fields."""
@@ -229,17 +233,17 @@ class Mirror:
                 self._mark_stale([key for each in queue for one in each for key in one.written])
 
 
-def _request(together: list[_Change]) -> Words:
+def _request(together: list[_QueuedChange]) -> Words:
     if len(together) == 1:
         return together[0].arguments
     return [b"QUORATE.EXEC", b"0", *counted([change.arguments for change in together])]
 
 
-def _results(together: list[_Change], reply: Any) -> list[Any]:  # noqa: ANN401 - a reply
+def _results(together: list[_QueuedChange], reply: Any) -> list[Any]:  # noqa: ANN401 - a reply
     return reply if len(together) > 1 and isinstance(reply, list) else [reply] * len(together)
 
 
-def _has_failed(change: _Change, result: object) -> bool:
+def _has_failed(change: _QueuedChange, result: object) -> bool:
     check_fatal(result)
     return isinstance(result, Exception) or (
         result == 0 and change.arguments[0] in translation.ANSWER_ONE

@@ -20,7 +20,7 @@ from quorate.client.connection.access import Access
 from quorate.tools.importing.connection import Connection, is_refusal, reason_of
 from quorate.tools.importing.reports import Console, ImportFailedError
 from quorate.tools.importing.source import MAX_OUTAGE_S, RETRY_PAUSE_S, SILENCE_S, source_lost
-from quorate.tools.importing.spool import Spool, spool_is_full
+from quorate.tools.importing.spool import ChangeSpool, spool_is_full
 from quorate.tools.importing.watch import SourceWatch
 
 ACK_INTERVAL_S = 1.0
@@ -55,7 +55,7 @@ class ReplicaLink:
     """
 
     def __init__(
-        self, address: str, access: Access, spool: Spool, watch: SourceWatch, offset: int
+        self, address: str, access: Access, spool: ChangeSpool, watch: SourceWatch, offset: int
     ) -> None:
         self.history = b"?"
         self.acknowledged = 0
@@ -218,7 +218,7 @@ class ReplicaLink:
             except OSError as error:
                 if is_refusal(error):
                     raise source_lost(self._address, error) from None
-                trouble = reason_of(error)
+                problem = reason_of(error)
             else:
                 if reply.startswith(b"+CONTINUE"):
                     self.history = reply.partition(b" ")[2] or self.history
@@ -229,9 +229,9 @@ class ReplicaLink:
                         f"since then ({_text(reply.partition(b' ')[0])}). If it was not restarted, "
                         "raise its repl-backlog-size"
                     )
-                trouble = _text(reply)
+                problem = _text(reply)
             if time.monotonic() > give_up_at:
-                raise source_lost(self._address, ConnectionError(trouble))
+                raise source_lost(self._address, ConnectionError(problem))
             self._closing.wait(RETRY_PAUSE_S)
 
 

@@ -42,7 +42,7 @@ def source_lost(address: str, error: OSError) -> ImportFailedError:
     return ImportFailedError(f"cannot use the source {address}: {_with_advice(reason_of(error))}")
 
 
-class Position(NamedTuple):
+class SourcePosition(NamedTuple):
     """An instant of the source.
 
     Attributes:
@@ -182,11 +182,11 @@ class Source:
     def has_database(self, database: int) -> bool:
         return not isinstance(self.call([[b"SELECT", b"%d" % database]])[0], Exception)
 
-    def position(self) -> Position:
+    def position(self) -> SourcePosition:
         # No transaction: Redis 7.0 refuses each while it is above its maxmemory.
         return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
-    def _at_one_instant(self, commands: list[Words]) -> tuple[Position, list[Any]]:
+    def _at_one_instant(self, commands: list[Words]) -> tuple[SourcePosition, list[Any]]:
         """Executes reads, and returns their place in the stream of changes with their replies."""
         commands = [*_POSITION, *commands]
         transaction = [[b"MULTI"], *commands, [b"EXEC"]]
@@ -196,7 +196,7 @@ class Source:
         text, date, *replies = map(_checked, results, [arguments[0] for arguments in commands])
         return self._position_of(text, date), replies
 
-    def _position_of(self, text: bytes, date: list[bytes]) -> Position:
+    def _position_of(self, text: bytes, date: list[bytes]) -> SourcePosition:
         seconds, microseconds = date
         info = fields_of(text)
         if info.get("role") != "master" and not self.is_replica:
@@ -209,14 +209,14 @@ class Source:
                 f"the source {self.address} was a replica and has left its master, which may "
                 "still take writes: import from the server that the writers use now"
             )
-        return Position(
+        return SourcePosition(
             int(info["master_repl_offset"]),
             tuple(info.get(name, "").encode() for name in ("master_replid", "master_replid2")),
             int(seconds) * 1000 + int(microseconds) // 1000,
             info.get("master_link_status", "up") == "up",
         )
 
-    def fetch(self, keys: list[Key]) -> tuple[Position, list[Fetched]]:
+    def fetch(self, keys: list[Key]) -> tuple[SourcePosition, list[Fetched]]:
         """Returns the first of these keys, at least one, as they all are at one instant."""
         probes: list[Words] = []
         for database, name in keys:
@@ -239,7 +239,9 @@ class Source:
         position, replies = self._at_one_instant(commands)
         return position, list(self._fetched(keys, replies, position))
 
-    def _fetched(self, keys: list[Key], replies: list[Any], at: Position) -> Iterator[Fetched]:
+    def _fetched(
+        self, keys: list[Key], replies: list[Any], at: SourcePosition
+    ) -> Iterator[Fetched]:
         start_ms = 0 if self.has_dates else at.time_ms
         columns = [replies[n::5] for n in (1, 2, 3, 4)]
         for key, kind, dump, ms, usage in zip(keys, *columns, strict=False):

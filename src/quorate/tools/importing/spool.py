@@ -20,7 +20,7 @@ def spool_is_full(limit: int) -> ImportFailedError:
     )
 
 
-class Spool:
+class ChangeSpool:
     """The files have no names, so no other user can open them and they vanish with the process.
 
     Args:

@@ -6,10 +6,10 @@ from itertools import islice
 
 from quorate.tools.importing.clocks import check_date, warn_if_clocks_differ
 from quorate.tools.importing.comparison import Comparison
-from quorate.tools.importing.follower import Follower
+from quorate.tools.importing.follower import SourceFollower
 from quorate.tools.importing.mirror import Mirror
 from quorate.tools.importing.reports import Console, ImportFailedError, counted, named
-from quorate.tools.importing.source import SILENCE_S, Position, Source
+from quorate.tools.importing.source import SILENCE_S, Source, SourcePosition
 from quorate.tools.importing.target import Target
 from quorate.tools.importing.unsent import UnsentChanges
 from quorate.tools.importing.watch import SourceWatch
@@ -49,7 +49,7 @@ class Switch:
         self,
         source: Source,
         target: Target,
-        follower: Follower,
+        follower: SourceFollower,
         mirror: Mirror,
         watch: SourceWatch,
         unsent: UnsentChanges,
@@ -181,7 +181,9 @@ class Switch:
                 self._mirror.stale.add(key)
         self._follower.refresh()
 
-    def _position_if_quiet(self, writes: int, *, is_released: bool = False) -> Position | None:
+    def _position_if_quiet(
+        self, writes: int, *, is_released: bool = False
+    ) -> SourcePosition | None:
         """Returns the position of the source if it still has this number of writes."""
         # Asked first: a failover that ends after this question shows in the position.
         doubt = self._watch.doubt(self._source)

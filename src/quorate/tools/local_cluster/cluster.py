@@ -298,10 +298,12 @@ class LocalCluster:
     # ------------------------------------------------------------------ details
 
     def _secure(self) -> None:
-        from quorate.runtime.tls.certificate_authority import Authority  # noqa: PLC0415 - slow to import
+        from quorate.runtime.tls.certificate_authority import CertificateAuthority  # noqa: PLC0415 - slow to import
 
         folder = self.tls_dir
-        authority = Authority(folder) if folder.exists() else Authority.create(folder)
+        authority = (
+            CertificateAuthority(folder) if folder.exists() else CertificateAuthority.create(folder)
+        )
         for member in self.members:
             authority.issue_node(self.cluster_id, member.id, [LOOPBACK])
         client = authority.issue("client")

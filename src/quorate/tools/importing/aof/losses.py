@@ -30,7 +30,7 @@ class Losses:
         self.table.run("REPLACE INTO {table} VALUES (?, ?, ?)", *key, reason.encode())
 
     def follow(self, change: Change, refusal: str | None) -> None:
-        """Takes in the next change, and why the cluster has refused it."""
+        """Notes the next change, and why the cluster has refused it."""
         reason = None
         if not change.is_deletion:  # the cluster has no key with a name that it refuses
             reason = self._reason_of(change.read) or change.obstacle or refusal

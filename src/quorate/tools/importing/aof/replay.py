@@ -12,7 +12,7 @@ from typing import Any
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.aof.losses import Losses
 from quorate.tools.importing.comparison import scan
-from quorate.tools.importing.deadlines import Deadlines
+from quorate.tools.importing.deadlines import HeldDeadlines
 from quorate.tools.importing.ledger import KeySet
 from quorate.tools.importing.loader import BATCH_BYTES, Loader
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, named
@@ -30,7 +30,7 @@ _MEETS_FOREIGN_KEY = (
 )
 
 
-class Replay:
+class AofReplay:
     """Writes in batches. The order holds within each database, and for commands on several.
 
     Args:
@@ -46,7 +46,7 @@ class Replay:
         self._target = target
         self._foreign = foreign
         self._losses = Losses(ledger, "losses")
-        self._deadlines = Deadlines(ledger, target, KeySet(ledger, "stale"), console, _HOLD_MS)
+        self._deadlines = HeldDeadlines(ledger, target, KeySet(ledger, "stale"), console, _HOLD_MS)
         self._queues: dict[int, list[Change]] = {}
         self._queued = self._queued_bytes = 0
 

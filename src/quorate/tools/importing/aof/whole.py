@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quorate.tools.importing.aof.layout import Part, has_changed, open_parts, unlisted
 from quorate.tools.importing.aof.rehearsal import Rehearsal
-from quorate.tools.importing.aof.replay import Replay
+from quorate.tools.importing.aof.replay import AofReplay
 from quorate.tools.importing.comparison import note_keys
 from quorate.tools.importing.ledger import KeySet, open_ledger, temporary_files_failed
 from quorate.tools.importing.loader import RECORDS_PER_REPORT, load_code
@@ -70,8 +70,8 @@ def import_append_only(
             reading = _check(parts, Rehearsal(target, ledger, foreign), now_ms, omissions, console)
             _refuse_changes(located, parts)
             _warn_of_dropped_end(parts[-1], reading.dropped_bytes, console)
-            replay = Replay(target, ledger, foreign, console)
-            _Reading(replay, now_ms, console, "loading").read(parts)
+            replay = AofReplay(target, ledger, foreign, console)
+            _AofPass(replay, now_ms, console, "loading").read(parts)
             replay.finish(omissions)
             keys = max(0, target.count_keys() - len(foreign))
         except sqlite3.OperationalError as error:
@@ -90,9 +90,9 @@ def import_append_only(
 
 def _check(
     parts: list[Part], rehearsal: Rehearsal, now_ms: int, omissions: Omissions, console: Console
-) -> "_Reading":
+) -> "_AofPass":
     """Reads the files through, without writing to the cluster."""
-    reading = _Reading(rehearsal, now_ms, console, "checking")
+    reading = _AofPass(rehearsal, now_ms, console, "checking")
     reading.read(parts)
     for name in reading.unknown_commands:
         omissions.omit(f"the command {quoted(name)}", "Quorate does not have it")
@@ -121,7 +121,7 @@ def _listed(parts: list[Part]) -> str:
     return f"{'file' if len(parts) == 1 else 'files'} {names} in {parts[0].path.parent}"
 
 
-class _Reading:
+class _AofPass:
     """One pass over the files.
 
     Args:
@@ -132,7 +132,7 @@ class _Reading:
     """
 
     def __init__(
-        self, writer: Rehearsal | Replay, now_ms: int, console: Console, activity: str
+        self, writer: Rehearsal | AofReplay, now_ms: int, console: Console, activity: str
     ) -> None:
         self.libraries = Libraries()
         self.auxiliary: dict[bytes, bytes] = {}

@@ -41,21 +41,21 @@ _COMMON_HEADERS = (
     ("X-Content-Type-Options", "nosniff"),
 )
 
-Route = Callable[[HttpRequest, contextlib.ExitStack], Awaitable[HttpResponse]]
+RequestHandler = Callable[[HttpRequest, contextlib.ExitStack], Awaitable[HttpResponse]]
 """Answers a request or raises `HttpError`. The stack is closed when the response is sent."""
 
 
-class Conversation:
+class HttpConnection:
     """The requests of one connection.
 
     Attributes:
         is_waiting: whether it has no complete request.
     """
 
-    def __init__(self, stream: HttpStream, route: Route, *, timeout_s: float) -> None:
+    def __init__(self, stream: HttpStream, handler: RequestHandler, *, timeout_s: float) -> None:
         self.is_waiting = True
         self._stream = stream
-        self._route = route
+        self._handler = handler
         self._timeout_s = timeout_s
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
         self._method = b""
@@ -83,7 +83,7 @@ class Conversation:
         self.is_waiting = False
         with contextlib.ExitStack() as resources:
             try:
-                response = await self._route(request, resources)
+                response = await self._handler(request, resources)
             except HttpError as error:
                 response = text_response(str(error), error.status, error.headers)
             await self._send(response)

@@ -1,4 +1,4 @@
-"""What a call of the page works with."""
+"""What a call of the web console works with."""
 
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -16,7 +16,7 @@ ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
 
 
 @dataclass(frozen=True, slots=True)
-class Visit:
+class ApiCall:
     """One request that was admitted.
 
     Attributes:
