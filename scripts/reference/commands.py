@@ -1,38 +1,126 @@
-"""The reference of the commands."""
+"""The reference of the commands: an index, a page for each group, and the table of levels."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
-from scripts.reference import REFERENCE
+from scripts.reference import REFERENCE, generated_note
 
 from quorate.kv.catalogue import FAMILIES
-from quorate.kv.table.definition import Command, Family
+from quorate.kv.table.definition import Definition
+from quorate.node.commands.catalogue import COMMANDS, NODE_FAMILIES
 
-INTRODUCTION = """\
-# Commands on data
+FOLDER = REFERENCE / "commands"
+NOTE = generated_note("the definitions of the commands")
 
-These commands read and change the data of the cluster. They are those of Redis, with its replies
-and errors. [Client protocol](protocol.md) has the others, transactions, and what holds for all of
-them.
+PAGES = {
+    "generic": ("keys", "Keys"),
+    "string": ("strings", "Strings"),
+    "bitmap": ("bitmaps", "Bitmaps"),
+    "list": ("lists", "Lists"),
+    "hash": ("hashes", "Hashes"),
+    "set": ("sets", "Sets"),
+    "sorted-set": ("sorted-sets", "Sorted sets"),
+    "geo": ("geo", "Geo"),
+    "hyperloglog": ("hyperloglog", "HyperLogLog"),
+    "scripting": ("scripting", "Scripts and functions"),
+    "transactions": ("transactions", "Transactions"),
+    "connection": ("connection", "Connection"),
+    "server": ("server", "Server"),
+    "quorate": ("quorate", "Quorate's own commands"),
+}
+"""The name of the file and the title, by the group of the commands."""
 
-<!-- `make reference` writes this page from the definitions. -->
+INDEX = f"""\
+# Commands
 
-A cluster that began with an earlier release lacks the commands marked with a later *level* until
-you [raise its level](../operate/upgrade.md). At level 1, `SET` has no options.
+{NOTE}
+Every node takes every command. Those of Redis have its replies and errors;
+[Differences from Redis](../differences.md) lists the exceptions and the commands that are missing.
+[Client protocol](../protocol.md) says what holds for all commands, and explains Quorate's own.
+
+In the syntax, words in capitals are sent as they are, and what stands in brackets may be missing.
+A cluster that began with an earlier release [may lack some commands](levels.md).
+
+| page | commands |
+|---|---|
+"""
+
+LEVELS = f"""\
+# Commands by feature level
+
+{NOTE}
+A new cluster has all commands. One that began with an earlier release gets those of later feature
+levels when you [raise its level](../../operate/upgrade.md).
+
+At level 1, `SET` has no options, transactions are refused, and there is only database 0.
+
+| level | adds |
+|---|---|
 """
 
 
-def row(command: Command) -> str:
-    """Returns the line of a command in its table."""
-    syntax = command.syntax.text.replace("|", "\\|")
-    mark = "" if command.level == 1 else f" *Level {command.level}.*"
-    return f"| `{syntax}` | {command.summary}{mark} |"
+def sections(group: str) -> dict[str, list[Definition]]:
+    """Returns the commands of a group by the title of their family, without replaced ones."""
+    return {
+        family.title: [
+            command
+            for name, command in sorted(family.commands.items())
+            if COMMANDS[name] is command
+        ]
+        for family in (*FAMILIES, *NODE_FAMILIES)
+        if family.group == group
+    }
 
 
-def table(family: Family) -> str:
-    """Returns the part of the page on a family."""
-    rows = "\n".join(row(command) for _, command in sorted(family.commands.items()))
-    return f"\n## {family.title}\n\n| command | what it does |\n|---|---|\n{rows}\n"
+def rows(command: Definition) -> Iterator[str]:
+    """Yields the line of a command in its table, and one for each of its subcommands."""
+    forms = [(command.syntax.text, command.summary)]
+    if command.subcommands is not None:
+        forms += [
+            (f"{command.name.upper()} {form.syntax}".rstrip(), form.summary)
+            for form in sorted(command.subcommands.forms, key=lambda form: form.name)
+        ]
+    for syntax, summary in forms:
+        cells = f"`{syntax}`", summary.replace("<", "&lt;")
+        yield "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
+
+
+def page(group: str, title: str) -> str:
+    found = sections(group)
+    text = f"# {title}\n\n{NOTE}"
+    for heading, commands in found.items():
+        if heading != title and len(found) > 1:
+            text += f"\n## {heading}\n"
+        text += "\n| command | what it does |\n|---|---|\n"
+        text += "".join(row for command in commands for row in rows(command))
+    return text
+
+
+def names(commands: list[Definition]) -> str:
+    return " ".join(sorted(f"`{command.name.upper()}`" for command in commands))
+
+
+def index() -> str:
+    text = INDEX
+    for group, (file, title) in PAGES.items():
+        commands = [command for command in COMMANDS.values() if command.group == group]
+        text += f"| [{title}]({file}.md) | {names(commands)} |\n"
+    return text
+
+
+def levels() -> str:
+    by_level: dict[int, list[Definition]] = {}
+    for command in COMMANDS.values():
+        by_level.setdefault(command.level, []).append(command)
+    return LEVELS + "".join(
+        f"| {level} | {names(commands)} |\n" for level, commands in sorted(by_level.items())
+    )
 
 
 def pages() -> dict[Path, str]:
-    return {REFERENCE / "commands.md": INTRODUCTION + "".join(map(table, FAMILIES))}
+    assert {command.group for command in COMMANDS.values()} == PAGES.keys()
+    return {
+        FOLDER / "index.md": index(),
+        FOLDER / "levels.md": levels(),
+        **{FOLDER / f"{file}.md": page(group, title) for group, (file, title) in PAGES.items()},
+    }

@@ -145,8 +145,4 @@ def truncation_keeps_configuration(patches):
 def late_order_executed(patches):
     """As in earlier releases, the leader looks neither at the stamp nor at the data id."""
     patches.setattr(OrderStamps, "_check", lambda _self, _stamp: None)
-    patches.setattr(
-        Members,
-        "_without_data_id",
-        lambda _self, words: words[:-2] if b"DATA" in words else words,
-    )
+    patches.setattr(Members, "check_data_id", lambda _self, _node, _data_id: None)

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests.kv.redis_server import needs_redis, running_redis
 
+from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.parsing.missing_commands import MISSING_COMMANDS
-from quorate.node.parsing.parser import COMMANDS
 
 PAGE = Path(__file__).parents[2] / "docs/reference/differences.md"
 NEW_IN_7_2 = {"WAITAOF"}

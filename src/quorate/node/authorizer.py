@@ -3,27 +3,26 @@
 The check that counts is made where a command takes effect (`kv.machine`). This one comes first, so
 that forbidden commands reach no log. For commands about the node it is the only one.
 
-A node may be behind. So before it refuses a request or checks a login, it holds the connection
-until it has the present users, as for a read. Requests that need the cluster anyway wait as long as
-any command, and fail without a majority. All others wait briefly, and then the known users decide.
+A node may be behind. So before it refuses a request or checks a login, the connection waits
+until the node has the present users, as for a read. Requests that need the cluster anyway wait as
+long as any command, and fail without a majority. Others wait briefly, then the known users decide.
 """
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
 from quorate.kv.errors import CommandError
-from quorate.kv.table.definition import Command
-from quorate.node.auth.logins import Logins, credentials_of
+from quorate.kv.table.definition import Definition
+from quorate.node.auth.logins import Logins
 from quorate.node.auth.permissions import check_call
-from quorate.node.commands.acl import CHANGES, LOOKS
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.batches import calls_of, find_batched
-from quorate.node.parsing.cluster_settings import sets_cluster_setting
-from quorate.node.parsing.parser import COMMANDS, Arguments, Parser
+from quorate.node.parsing.definition import Credentials, admission_of, needs_cluster
+from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.requests.user_reads import UserReads
+from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
 from quorate.raft.server_state import ServerState
 
@@ -33,32 +32,16 @@ MAX_LOGIN_WAIT_US = 2_000_000
 
 REFUSALS_PER_S = 1_000
 """In a cluster with users, the clients of a node get no more errors; they wait instead. Those with
-a login and those without are counted apart, so that strangers delay no user."""
+a login and those without are counted apart, so that unauthenticated clients delay no user."""
 FREE_REFUSALS = 10
 """The first errors of a connection never make it wait."""
 MAX_WAITING_UNAUTHENTICATED = 100
 """Of clients without a login that are delayed. Each one adds to the time of every turn."""
 _SECOND_US = 1_000_000
 
-_ABOUT_USERS = frozenset({"acl", "auth", "hello"})
-_OF_REPLICATED_STATE = _ABOUT_USERS | {"config"}
-_OF_THE_CLUSTER = frozenset(
-    {
-        "exec",
-        "once",
-        "quorate.backup",
-        "quorate.exec",
-        "quorate.read",
-        "quorate.session",
-        "quorate.type",
-        "quorate.watch",
-        "watch",
-    }
-)
-
 
 class Authorizer:
-    """Guards the connections of one node.
+    """Admits the requests of one node.
 
     Args:
         logins: has the users.
@@ -94,34 +77,33 @@ class Authorizer:
         self._paid_at = {False: 0, True: 0}  # for the refusals so far, by `is_unauthenticated`
 
     def admits(
-        self, connection: Connection, command: Command, arguments: Arguments, now: int
+        self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> bool:
-        """Returns whether a request may go on. If not, its connection is held.
+        """Returns whether a request may go on. If not, its connection waits.
 
         Raises:
             CommandError: it is refused.
         """
         state = connection.state
-        if state.is_trusted and (
-            command.run is not None
-            or not (command.name in _OF_REPLICATED_STATE or _executes_user_commands(command, state))
-        ):
+        if state.is_trusted and not (command.traits and _needs_present_state(command, state)):
             return True
         command.syntax.check_length(arguments)
         if "no_auth" in command.flags:
-            return command.name not in _ABOUT_USERS or self._admits_login(
-                connection, arguments, now
-            )
+            credentials = admission_of(command).credentials
+            if (
+                credentials is None or state.transactions.queue is not None
+            ):  # a login is only queued
+                return True
+            return self._admits_login(connection, credentials(arguments), now)
         try:
             return self._admits(connection, command, arguments, now)
         except CommandError as error:
-            raise state.transactions.refuse(command.name, error) from None
+            raise state.transactions.refuse(command, error) from None
 
     def _admits(
-        self, connection: Connection, command: Command, arguments: Arguments, now: int
+        self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> bool:
-        state, name = connection.state, command.permission(arguments)[0]
-        auth = connection.auth
+        state, auth, traits = connection.state, connection.auth, command.traits_of(arguments)
         has_users = self._parser.level >= Since.USERS
         is_present = has_users and connection.has_present_users
         if is_present:
@@ -132,46 +114,43 @@ class Authorizer:
         # A request carries no password, so only this node can check a login that is not final.
         is_final = state.login is None or state.login.is_final or not has_users
         if has_users and not is_present:
-            is_write = (
-                "write" in command.flags
-                or command.is_write
-                or name in CHANGES
-                or (name == "config|set" and sets_cluster_setting(arguments, self._parser.level))
-            )
-            is_of_cluster = is_write or needs_cluster(command)
+            is_write = Trait.CHANGES_USERS in traits or self._is_write(command, arguments)
             is_doubtful = (
                 denial is not None
                 or not is_final
-                or (name == "quorate.batch" and self._denies_part(connection, arguments))
+                or self._denies_part(connection, command, arguments)
             )
             needs_users = (
-                name in CHANGES
-                or name in LOOKS
+                Trait.CHANGES_USERS in traits
+                or Trait.READS_USERS in traits
                 or _executes_user_commands(command, state)
-                or (is_of_cluster and is_doubtful)
+                or (is_doubtful and (is_write or needs_cluster(command)))
             )
             if needs_users and not self._logins.is_unauthenticated(state):
                 if self._waits(connection, self._limits.command_timeout_us, now):
                     return False
                 raise self._timed_out(is_write=is_write)
-            # `CONFIG` shows and compares the settings of the cluster, which are replicated too.
             if (
-                denial is not None or auth.has_changed_users or command.name == "config"
+                denial is not None or auth.has_changed_users or Trait.READS_SETTINGS in traits
             ) and self._waits_briefly(connection, now):
                 return False
         if denial is not None:
             raise self._noted(denial, connection, now)
         state.is_trusted = is_final and self._user(connection).id in self._known.users.unrestricted
-        auth.has_changed_users = name in CHANGES
+        auth.has_changed_users = Trait.CHANGES_USERS in traits
         if auth.has_changed_users:  # the client has to see its own change
-            auth.asked_for = auth.present_for = 0
+            auth.forget_read_index()
             state.is_trusted = False
         return True
 
-    def _admits_login(self, connection: Connection, arguments: Arguments, now: int) -> bool:
-        if connection.state.transactions.queue is not None:
-            return True  # it is only queued
-        guess, auth = credentials_of(arguments), connection.auth
+    def _is_write(self, command: Definition, arguments: Arguments) -> bool:
+        if command.is_write or "write" in command.flags:
+            return True
+        is_write = admission_of(command).is_write
+        return is_write is not None and is_write(arguments, self._parser.level)
+
+    def _admits_login(self, connection: Connection, guess: Credentials | None, now: int) -> bool:
+        auth = connection.auth
         needs_users = is_unauthenticated = self._logins.is_unauthenticated(connection.state)
         if guess is not None:
             since = now if auth.login_since is None else auth.login_since
@@ -208,7 +187,7 @@ class Authorizer:
         return self._raft.leader is not None and self._waits(connection, BRIEF_WAIT_US, now)
 
     def _waits(self, connection: Connection, longest_us: int, now: int) -> bool:
-        """Holds a connection, unless that is of no use or its requests have waited this long."""
+        """Lets a connection wait, unless that is useless or its requests have waited this long."""
         if (
             connection.has_present_users
             or self.refusal is not None
@@ -232,7 +211,7 @@ class Authorizer:
     # ------------------------------------------------------------------ permissions
 
     def check(
-        self, connection: Connection, command: Command, arguments: Arguments, now: int
+        self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> None:
         """Raises `CommandError` if the known users forbid a call."""
         denial = self._denial(connection, command, arguments)
@@ -241,7 +220,7 @@ class Authorizer:
 
     def may_monitor(self, connection: Connection) -> bool:
         """Whether the known users allow `MONITOR` to a client."""
-        return self._denial(connection, COMMANDS[b"MONITOR"], [b"MONITOR"]) is None
+        return self._denial(connection, self._parser.commands[b"MONITOR"], [b"MONITOR"]) is None
 
     def _user(self, connection: Connection) -> User:
         login = connection.state.login
@@ -250,7 +229,7 @@ class Authorizer:
         return self._known.users.find(ANONYMOUS if login is None else login.user)
 
     def _denial(
-        self, connection: Connection, command: Command, arguments: Arguments
+        self, connection: Connection, command: Definition, arguments: Arguments
     ) -> CommandError | None:
         try:
             user = self._user(connection)
@@ -260,12 +239,17 @@ class Authorizer:
             return denial
         return None
 
-    def _denies_part(self, connection: Connection, batch: Arguments) -> bool:
-        """Whether the known users may forbid a command of a batch; `parse_batch` refuses it."""
+    def _denies_part(
+        self, connection: Connection, command: Definition, arguments: Arguments
+    ) -> bool:
+        """Whether the known users may forbid one of the `Admission.parts` of a call."""
+        parts = admission_of(command).parts
+        if parts is None:
+            return False
         try:
             return any(
-                self._denial(connection, find_batched(call, self._parser.level), call) is not None
-                for call in calls_of(batch)
+                self._denial(connection, part, call) is not None
+                for part, call in parts(arguments, self._parser)
             )
         except CommandError:
             return True
@@ -280,7 +264,7 @@ class Authorizer:
         return denial
 
     def count_refusal(self, connection: Connection, now: int) -> None:
-        """Holds or ends a connection if it and others have caused too many errors."""
+        """Delays or ends a connection if it and others have caused too many errors."""
         connection.auth.refusals += 1
         if connection.auth.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
             return
@@ -296,14 +280,16 @@ class Authorizer:
             connection.closing = True
 
 
-def needs_cluster(command: Command) -> bool:
-    """Whether a command reads or writes the data."""
-    return command.run is not None or command.name in _OF_THE_CLUSTER
+def _needs_present_state(command: Definition, state: ConnectionState) -> bool:
+    """Whether a command is admitted only after a check even if its client is trusted."""
+    return (
+        Trait.ABOUT_USERS in command.traits
+        or Trait.READS_SETTINGS in command.traits
+        or _executes_user_commands(command, state)
+    )
 
 
-def _executes_user_commands(command: Command, state: ConnectionState) -> bool:
+def _executes_user_commands(command: Definition, state: ConnectionState) -> bool:
     """Whether this is the `EXEC` of a transaction that logs in or shows users."""
     queue = state.transactions.queue
-    if queue is None or command.name != "exec":
-        return False
-    return any(arguments[0] in (b"ACL", b"AUTH") for _, _, arguments in queue.local_calls)
+    return queue is not None and queue.uses_users and Trait.COMMITS in command.traits

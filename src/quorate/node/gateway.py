@@ -14,8 +14,9 @@ from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch
 from quorate.node.authorizer import Authorizer
 from quorate.node.backup_jobs import BackupResult
-from quorate.node.commands.backup import Backups
-from quorate.node.commands.connection import LocalCommands
+from quorate.node.backups import Backups
+from quorate.node.commands.catalogue import COMMAND_TABLE
+from quorate.node.commands.context import NodeParts
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.eviction import stalled_connections
 from quorate.node.connections.memory import ClientMemory
@@ -51,7 +52,7 @@ class Gateway:
     Args:
         replica: executes requests.
         own_session: carries the writes of plain connections.
-        commands: answers what concerns a connection or the node itself.
+        node: its other parts, for the commands.
         limits: of this node.
         timer: decides where slices end.
 
@@ -64,17 +65,17 @@ class Gateway:
         self,
         replica: Replica[Query, Reply],
         own_session: OwnSession,
-        commands: LocalCommands,
+        node: NodeParts,
         limits: NodeLimits,
         timer: SliceTimer | None = None,
     ) -> None:
         self._replica = replica
-        self._commands = commands
-        self._statistics = commands.statistics
-        self.meter: Meter = commands.meter
-        self._monitors = commands.meter.monitors
+        self._node = node
+        self._statistics = node.statistics
+        self.meter: Meter = node.meter
+        self._monitors = node.meter.monitors
         self._limits = limits
-        self._parser = Parser(limits)
+        self._parser = Parser(COMMAND_TABLE, limits)
         self._memory = ClientMemory(limits)
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # for which something can be done now
@@ -85,11 +86,11 @@ class Gateway:
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode
         self._pending = PendingRequests(replica, own_session, limits, self._memory)
         self._timeouts = Timeouts(self._pending, replica, limits)
-        self._known = commands.logins.known
+        self._known = node.logins.known
         self._waits = WaitList()
         self._user_reads = UserReads(self._pending, self._waits, replica.raft)
         self._authorizer = Authorizer(
-            commands.logins,
+            node.logins,
             self._parser,
             replica.raft,
             limits,
@@ -97,12 +98,10 @@ class Gateway:
             user_reads=self._user_reads,
         )
         self._backups = Backups(replica, self._waits)
-        self._login_watch = LoginWatch(commands.logins, self._connections)
+        self._login_watch = LoginWatch(node.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits)
         self._dispatcher = Dispatcher(
-            replica,
-            commands,
-            limits,
+            node,
             parser=self._parser,
             authorizer=self._authorizer,
             waits=self._waits,
@@ -280,7 +279,7 @@ class Gateway:
     def is_unauthenticated(self, connection_id: int) -> bool:
         """Whether a client has yet to log in."""
         connection = self._connections.get(connection_id)
-        return connection is not None and self._commands.logins.is_unauthenticated(connection.state)
+        return connection is not None and self._node.logins.is_unauthenticated(connection.state)
 
     def is_congested(self, connection_id: int) -> bool:
         """Whether no more should be read from this client for now."""
@@ -338,7 +337,7 @@ class Gateway:
     def begin_turn(self) -> None:
         """Notes that all replies given out are sent, except those reported by `client_unsent`."""
         self._memory.begin_turn()
-        self._commands.begin_turn()
+        self._node.begin_turn()
         self._reads.begin_turn()
         if self._reporter.is_paused:
             self._reporter.begin_slice()  # a paused job has used up the first one
@@ -500,7 +499,7 @@ class Gateway:
 
     def _relay_commands(self, ready: GatewayReady) -> None:
         for ticket, relayed in self._pending.take_relays():
-            address = self._commands.client_address(relayed.member)
+            address = self._node.overview.client_address(relayed.member)
             if address is None:
                 no_member = ErrorReply("ERR", f"there is no member {relayed.member}")
                 self.relay_answered(ticket, no_member)

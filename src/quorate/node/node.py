@@ -23,8 +23,7 @@ from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
-from quorate.node.commands.connection import LocalCommands
-from quorate.node.commands.server import ServerCommands
+from quorate.node.commands.context import NodeParts
 from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
 from quorate.node.monitoring.meter import Meter
@@ -153,14 +152,14 @@ class Node:
                 encode_reply=service.encode_reply,
                 started_s=info.started_ms // 1000,
             ),
-            LocalCommands(
+            NodeParts(
+                self.replica,
                 self.overview,
                 self.members,
                 self.level,
-                ServerCommands(
-                    self.overview, self.level, self.replica, self.meter, settings.limits
-                ),
+                self.meter,
                 self._users,
+                settings.limits,
             ),
             settings.limits,
             timer,

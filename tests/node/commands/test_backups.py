@@ -7,7 +7,7 @@ import pytest
 from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from tests.storage.backups import state_in, values_in
 
-from quorate.node.commands.backup import IDLE_US, PIECE_BYTES, PIECES_AT_A_TIME
+from quorate.node.backups import IDLE_US, PIECE_BYTES, PIECES_AT_A_TIME
 from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import LEVELS
 

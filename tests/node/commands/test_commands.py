@@ -6,12 +6,13 @@ import hiredis
 import pytest
 from tests.node.cluster import Cluster
 
+from quorate.kv.table.definition import Command
+from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.parser import commands_at
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import LargeRequestLimits
 
-PRESENT = commands_at(LEVELS.highest)
+PRESENT = COMMAND_TABLE.at(LEVELS.highest)
 GET_CATEGORIES = [b"@read", b"@string", b"@fast"]
 MSET_CATEGORIES = [b"@write", b"@string", b"@slow"]
 Words = tuple[bytes | str | int, ...]
@@ -146,7 +147,7 @@ def test_every_command_is_tested():
         "SENTINEL",
     }
     elsewhere |= {"ACL", "BGSAVE", "LASTSAVE", "LATENCY", "MONITOR", "QUORATE.METRICS", "SLOWLOG"}
-    on_data = {name.decode() for name, command in PRESENT.items() if command.run is not None}
+    on_data = {name.decode() for name, command in PRESENT.items() if isinstance(command, Command)}
     others = {name.decode() for name in PRESENT} - on_data  # those on the data: in tests/kv
     assert (tested | below | in_test_status | elsewhere) - on_data == others
 

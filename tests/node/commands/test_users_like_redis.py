@@ -12,13 +12,13 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.kv.acl.users import hash_password
 from quorate.kv.table.access import CATEGORIES
-from quorate.node.auth.permissions import WITHOUT_RULES
-from quorate.node.parsing.parser import commands_at
+from quorate.node.commands.catalogue import COMMAND_TABLE
+from quorate.node.traits import Trait
 from quorate.wire.announcement import LEVELS
 
 pytestmark = needs_redis(7, 2)
 
-COMMANDS = commands_at(LEVELS.highest).values()
+COMMANDS = COMMAND_TABLE.at(LEVELS.highest).values()
 
 
 def plain(reply):
@@ -80,7 +80,7 @@ def admin(both):
 @pytest.fixture(scope="module")
 def shared(admin):
     """What Redis says of each command and subcommand that both have."""
-    names = [name for command in COMMANDS for name in command.subcommands or [command.name]]
+    names = [name for command in COMMANDS for name in command.subcommand_rules() or [command.name]]
     infos = admin.redis.execute("COMMAND", "INFO", *names)
     return {name: info for name, info in zip(names, infos, strict=True) if info}
 
@@ -161,7 +161,7 @@ def test_categories_and_commands_of_quorate(both, admin):
     with both() as user:
         user.ours("AUTH", "u", "any")
         for command in COMMANDS:
-            if command.group == "quorate" and command.name not in WITHOUT_RULES:
+            if command.group == "quorate" and Trait.NO_RULE not in command.traits:
                 arguments = ["1"] * (abs(command.syntax.arity) - 1)
                 assert user.ours(command.name, *arguments).startswith("NOPERM")
 

@@ -8,11 +8,12 @@ from tests.node.members.test_levels import ask
 from tests.support.slice_timers import EveryPausePoint
 
 from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
+from quorate.node.commands.catalogue import COMMAND_TABLE, COMMANDS
 from quorate.node.connections.encoded_calls import EncodedCalls, encode_long_write
 from quorate.node.connections.request_sizes import MANY_ARGUMENTS, PART_ARGUMENTS
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.parser import COMMANDS, Parser
+from quorate.node.parsing.parser import Parser
 from quorate.wire.announcement import LEVELS, Levels
 from quorate.wire.resp_limits import LargeRequestLimits
 
@@ -128,7 +129,7 @@ def test_local_commands_far_into_a_transaction():
 
 @pytest.mark.parametrize("name", [b"MGET", b"EXISTS", b"HMGET", b"SMISMEMBER", b"QUORATE.READ"])
 def test_a_read_with_many_arguments_may_take_long(name):
-    parser = Parser(NodeLimits())
+    parser = Parser(COMMAND_TABLE, NodeLimits())
     parser.set_level(7)
     assert parser.parse(COMMANDS[name], [name, *MANY], ConnectionState(), 10).may_take_long
 

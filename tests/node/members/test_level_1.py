@@ -6,7 +6,7 @@ import pytest
 from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from tests.node.members.test_levels import ask, restart, use_levels
 
-from quorate.node.parsing.parser import commands_at
+from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS
 
 MEBIBYTE = 1024 * 1024
@@ -37,7 +37,7 @@ def client(request, cluster):
 
 
 def test_later_commands_are_unknown(cluster, client):
-    known = [name.lower() for name in commands_at(1)]
+    known = [name.lower() for name in COMMAND_TABLE.at(1)]
     assert [name for name, *_ in ask(cluster, client, "COMMAND")] == known
     assert ask(cluster, client, "COMMAND", "COUNT") == len(known)
     assert ask(cluster, client, "COMMAND", "INFO", "ttl") == [None]

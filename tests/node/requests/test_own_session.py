@@ -120,8 +120,10 @@ class World:
         replica, statistics = Replica(self), Statistics()
         logins = Logins(KnownUsers(), statistics.denials)
         # Clients send writes only.
-        commands = SimpleNamespace(statistics=statistics, logins=logins, meter=Meter())
-        self.gateway = Gateway(replica, own_session, commands, LIMITS)
+        parts = SimpleNamespace(
+            replica=replica, limits=LIMITS, statistics=statistics, logins=logins, meter=Meter()
+        )
+        self.gateway = Gateway(replica, own_session, parts, LIMITS)
         self.connections = [self.connect() for _ in range(3)]
 
     def connect(self):

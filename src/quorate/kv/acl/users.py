@@ -18,7 +18,7 @@ from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events import Change
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import ANY, UsedKeys
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Definition
 from quorate.slices import pause_point
 
 DEFAULT_NAME = b"default"
@@ -80,7 +80,7 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     selectors: tuple[Selector, ...] = (Selector(),)
     sanitizes: bool = True
 
-    def check(self, command: Command, arguments: list[bytes]) -> None:
+    def check(self, command: Definition, arguments: list[bytes]) -> None:
         """Raises `DeniedError` unless this call is allowed."""
         name, categories = command.permission(arguments)
         self.require(

@@ -15,13 +15,15 @@ from quorate.kv.old_levels.memory_usage import sampled_memory
 from quorate.kv.table.access import ANY
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
-from quorate.kv.table.help import help_on
+from quorate.kv.table.subcommands import UNKNOWN, Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
 INSPECTION = Family("generic", "How values are kept")
+_OBJECT = Subcommands[Reply]("OBJECT", "readonly generic")
+_MEMORY = Subcommands[Reply]("MEMORY", "readonly")
 
 _MAX_EMBEDDED = 44
 _MAX_LISTPACK = 512
@@ -29,16 +31,6 @@ _MAX_LISTPACK_VALUE = 64
 _MAX_LISTPACK_BYTES = 8192
 _LISTED_BYTES = 2
 _MEMBER_STEPS = 6
-
-_OBJECT_HELP = {
-    "ENCODING <key>": (
-        "Return the kind of internal representation used in order to store the value."
-    ),
-    "REFCOUNT <key>": "Return the number of references of the value, which is 1.",
-}
-_MEMORY_HELP = {
-    "USAGE <key> [SAMPLES <count>]": "Return about how many bytes a key and its value take up."
-}
 
 
 def _inspected_members(value: Value) -> int:
@@ -72,11 +64,6 @@ def _encoding(value: Value) -> bytes:
     return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
 
 
-def _unknown(command: str, word: bytes) -> CommandError:
-    name = word[:128].decode(errors="replace")
-    return CommandError(f"unknown subcommand '{name}'. Try {command} HELP.")
-
-
 @INSPECTION.command(
     "OBJECT subcommand [key]",
     "readonly",
@@ -84,26 +71,37 @@ def _unknown(command: str, word: bytes) -> CommandError:
     "when a key was used is not counted.",
     level=3,
     keys="-",
-    subcommands={"encoding freq idletime refcount": "readonly generic", "help": "generic"},
+    subcommands=_OBJECT,
 )
-def object_(context: Context, subcommand: bytes, *keys: bytes) -> Reply:
-    name = subcommand.upper()
-    if name == b"HELP" and not keys:
-        return help_on("OBJECT", _OBJECT_HELP)
-    if name not in {b"ENCODING", b"REFCOUNT", b"IDLETIME", b"FREQ"}:
-        raise _unknown("OBJECT", subcommand)
-    if len(keys) != 1:
-        lower = name.decode().lower()
-        raise CommandError(f"wrong number of arguments for 'object|{lower}' command")
-    value = context.database.get(keys[0])
+def object_(context: Context, *arguments: bytes) -> Reply:
+    return _OBJECT.execute(context, arguments)
+
+
+@_OBJECT.define(
+    "ENCODING <key>", "Return the kind of internal representation used in order to store the value."
+)
+def encoding(context: Context, key: bytes) -> Reply:
+    value = context.database.get(key)
     if value is None:
         return None
-    if name == b"ENCODING":
-        context.spend(_MEMBER_STEPS * _inspected_members(value))
-        return _encoding(value)
-    if name == b"REFCOUNT":
-        return 1
+    context.spend(_MEMBER_STEPS * _inspected_members(value))
+    return _encoding(value)
+
+
+@_OBJECT.define("REFCOUNT <key>", "Return the number of references of the value, which is 1.")
+def refcount(context: Context, key: bytes) -> Reply:
+    return None if context.database.get(key) is None else 1
+
+
+@_OBJECT.define("IDLETIME <key>", "Return an error: the last use is not kept.", is_listed=False)
+@_OBJECT.define("FREQ <key>", "Return an error: uses are not counted.", is_listed=False)
+def use(context: Context, key: bytes) -> Reply:
+    if context.database.get(key) is None:
+        return None
     raise CommandError("Quorate does not count when or how often a key is used")
+
+
+_OBJECT.define_help(flags="generic", wrong_length=UNKNOWN)
 
 
 @INSPECTION.command(
@@ -112,17 +110,16 @@ def object_(context: Context, subcommand: bytes, *keys: bytes) -> Reply:
     "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up.",
     level=3,
     keys=lambda arguments: [(key, ANY) for key in arguments[2:3]],
-    subcommands={"usage": "readonly", "help": ""},
+    subcommands=_MEMORY,
 )
-def memory(context: Context, subcommand: bytes, *arguments: bytes) -> Reply:
-    name = subcommand.upper()
-    if name == b"HELP" and not arguments:
-        return help_on("MEMORY", _MEMORY_HELP)
-    if name != b"USAGE":
-        raise _unknown("MEMORY", subcommand)
-    if not arguments:
-        raise CommandError("wrong number of arguments for 'memory|usage' command")
-    key, *options = arguments
+def memory(context: Context, *arguments: bytes) -> Reply:
+    return _MEMORY.execute(context, arguments)
+
+
+@_MEMORY.define(
+    "USAGE <key> [SAMPLES <count>]", "Return about how many bytes a key and its value take up."
+)
+def usage(context: Context, key: bytes, *options: bytes) -> Reply:
     samples = None
     if options:
         if len(options) != 2 or options[0].upper() != b"SAMPLES":
@@ -133,3 +130,6 @@ def memory(context: Context, subcommand: bytes, *arguments: bytes) -> Reply:
     if context.level < Since.MAX_MEMORY:
         return sampled_memory(context.database, key, samples)
     return context.database.size_of(key)
+
+
+_MEMORY.define_help(flags="", wrong_length=UNKNOWN)

@@ -4,19 +4,24 @@ They pay for each block of elements before they look at it, so they work near th
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
-from quorate.kv.commands.lists import REPLACE_STEPS, check_elements, list_command, read_range
+from quorate.kv.commands.lists import REPLACE_STEPS, check_elements, read_range
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
+
+LIST_SEARCH = Family("list", "Elements by their value")
+_command = partial(LIST_SEARCH.command, level=5, counts_own_work=True, is_raw=True)
 
 _FIRST_BLOCK: Final = 16
 _LONGEST_BLOCK: Final = 1024
@@ -59,7 +64,7 @@ def _find(
     return positions
 
 
-@list_command(
+@_command(
     "LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
     "readonly",
     "The index of an element, or nil; with `COUNT` several. A negative rank searches backward.",
@@ -102,7 +107,7 @@ def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
     return rank, count, within
 
 
-@list_command(
+@_command(
     "LINSERT key <BEFORE | AFTER> pivot element",
     "write denyoom",
     "Adds an element beside the first `pivot`. Answers the length, or -1 if there is no `pivot`.",
@@ -124,7 +129,7 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
     return len(elements)
 
 
-@list_command(
+@_command(
     "LREM key count element",
     "write",
     "Removes an element `count` times: from the right if negative, all for 0. Answers how often.",

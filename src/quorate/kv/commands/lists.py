@@ -10,7 +10,7 @@ from quorate.kv.data.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.table.definition import Family, Returns
 from quorate.kv.table.parsing import (
     index_range,
     keys_to_pop,
@@ -22,7 +22,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
 LISTS = Family("list", "Lists")
-list_command = partial(LISTS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(LISTS.command, level=5, counts_own_work=True, is_raw=True)
 
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1
@@ -51,7 +51,7 @@ def _steps_to(elements: List, position: int) -> int:
 # ---------------------------------------------------------------------- pushing
 
 
-@list_command(
+@_command(
     "LPUSH key element [element ...]",
     "write denyoom fast",
     "Adds elements at the left end of a list, one after the other. Answers its length.",
@@ -60,7 +60,7 @@ def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
     return _push(context, key, context.collection(key, List), new, is_left=True)
 
 
-@list_command(
+@_command(
     "RPUSH key element [element ...]",
     "write denyoom fast",
     "Adds elements at the right end of a list. Answers its length.",
@@ -69,7 +69,7 @@ def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
     return _push(context, key, context.collection(key, List), new, is_left=False)
 
 
-@list_command(
+@_command(
     "LPUSHX key element [element ...]", "write denyoom fast", "As `LPUSH`, if the list exists."
 )
 def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
@@ -77,7 +77,7 @@ def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
     return _push(context, key, elements, new, is_left=True) if len(elements) else 0
 
 
-@list_command(
+@_command(
     "RPUSHX key element [element ...]", "write denyoom fast", "As `RPUSH`, if the list exists."
 )
 def rpushx(context: Context, key: bytes, *new: bytes) -> Reply:
@@ -105,7 +105,7 @@ def _add(
 # ---------------------------------------------------------------------- popping
 
 
-@list_command(
+@_command(
     "LPOP key [count]",
     "write fast",
     "Removes the first element of a list, or several. Answers them, or nil.",
@@ -115,7 +115,7 @@ def lpop(context: Context, key: bytes, *count: bytes) -> Reply:
     return _pop(context, key, count, is_left=True)
 
 
-@list_command(
+@_command(
     "RPOP key [count]",
     "write fast",
     "Removes the last element of a list, or several. Answers them, or nil.",
@@ -141,7 +141,7 @@ def _pop(context: Context, key: bytes, count: tuple[bytes, ...], *, is_left: boo
     return element
 
 
-@list_command(
+@_command(
     "LMPOP numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
     "write movablekeys",
     "Pops from the first of these lists that exists. Answers its key and the elements, or nil.",
@@ -182,11 +182,12 @@ def _drop(context: Context, key: bytes, elements: List, count: int, *, is_left: 
     context.database.update(key, elements)
 
 
-@list_command(
+@_command(
     "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>",
     "write denyoom",
     "Moves an element from one end of a list to one end of a list. Answers it, or nil.",
     keys="rw w",
+    returns=Returns.ELEMENT,
 )
 def lmove(
     context: Context, source: bytes, destination: bytes, from_end: bytes, to_end: bytes
@@ -206,8 +207,12 @@ def lmove(
     return element
 
 
-@list_command(
-    "RPOPLPUSH source destination", "write denyoom", "As `LMOVE` with `RIGHT LEFT`.", keys="rw w"
+@_command(
+    "RPOPLPUSH source destination",
+    "write denyoom",
+    "As `LMOVE` with `RIGHT LEFT`.",
+    keys="rw w",
+    returns=Returns.ELEMENT,
 )
 def rpoplpush(context: Context, source: bytes, destination: bytes) -> Reply:
     return lmove(context, source, destination, b"RIGHT", b"LEFT")
@@ -216,12 +221,12 @@ def rpoplpush(context: Context, source: bytes, destination: bytes) -> Reply:
 # ---------------------------------------------------------------------- positions
 
 
-@list_command("LLEN key", "readonly fast", "How many elements a list has.", keys="-")
+@_command("LLEN key", "readonly fast", "How many elements a list has.", keys="-")
 def llen(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, List))
 
 
-@list_command(
+@_command(
     "LINDEX key index", "readonly", "The element at an index, or nil. 0 is the first, -1 the last."
 )
 def lindex(context: Context, key: bytes, index: bytes) -> Reply:
@@ -234,7 +239,7 @@ def lindex(context: Context, key: bytes, index: bytes) -> Reply:
     return element
 
 
-@list_command("LSET key index element", "write denyoom", "Replaces the element at an index.")
+@_command("LSET key index element", "write denyoom", "Replaces the element at an index.")
 def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     elements = context.collection(key, List)
     if not len(elements):
@@ -263,7 +268,7 @@ def _reach(context: Context, elements: List, index: bytes) -> int | None:
     return position
 
 
-@list_command(
+@_command(
     "LRANGE key start stop", "readonly", "The elements from one index to another, both included."
 )
 def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
@@ -274,7 +279,7 @@ def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     return found
 
 
-@list_command("LTRIM key start stop", "write", "Keeps only the elements from one index to another.")
+@_command("LTRIM key start stop", "write", "Keeps only the elements from one index to another.")
 def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
     elements, start, stop = _range(context, key, first, last)
     dropped = len(elements) - (stop - start)

@@ -22,7 +22,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, sorted_in_parts
 from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Family
+from quorate.kv.table.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.levels import Since
@@ -69,6 +69,7 @@ _Copies = dict[tuple[bytes, bytes], bytes]
     f"SORT {_SYNTAX} [STORE destination]",
     f"write denyoom {_FLAGS}",
     "Sorts the members of a list, set or sorted set. Answers them, or stores them as a list.",
+    returns=Returns.MEMBERS,
 )
 def sort(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _sort(context, key, SortOptions(arguments, may_store=True))

@@ -10,18 +10,26 @@ import msgspec
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, Function, Library
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
-from quorate.kv.scripting.scripts import compile_source, cost_key, kill, running_command, split_keys
+from quorate.kv.scripting.scripts import (
+    COMPILES,
+    compile_source,
+    cost_key,
+    kill,
+    running_command,
+    split_keys,
+)
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.glob import glob_matches, glob_steps
 from quorate.kv.table.shebang import FLAGS, library_name, shown
-from quorate.kv.table.subcommands import Subcommands
+from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
 
 FUNCTIONS = Family("scripting", "Functions")
 _running = partial(running_command, FUNCTIONS)
-_FUNCTION = Subcommands("FUNCTION")
+_FUNCTION = Subcommands[Reply]("FUNCTION", "scripting")
+_changing = partial(_FUNCTION.define, flags="write scripting")
 _FUNCTION.define("KILL", "Return an error: a function that takes too long ends by itself.")(kill)
 
 _FUNCTION_STEPS: Final = 10
@@ -77,10 +85,8 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
     level=6,
     counts_own_work=True,
     is_raw=True,
-    subcommands={
-        "delete flush load restore": "write scripting",
-        "dump help kill list stats": "scripting",
-    },
+    subcommands=_FUNCTION,
+    cost_keys=lambda _: COMPILES,
 )
 def function_(context: Context, *arguments: bytes) -> Reply:
     spend_on_scripts(context, _FUNCTION_STEPS * len(context.keyspace.scripts.functions))
@@ -106,19 +112,13 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
     return Library(name, source, tuple(functions))
 
 
-def _too_many_arguments(subcommand: str) -> CommandError:
-    return CommandError(
-        f"unknown subcommand or wrong number of arguments for '{subcommand}'. Try FUNCTION HELP."
-    )
-
-
 def _check_size(context: Context, libraries: Iterable[Library]) -> None:
     size = sum(library.size for library in libraries)
     context.check_reply(size)
     spend_on_scripts(context, size // _BYTES_PER_STEP)
 
 
-@_FUNCTION.define("LOAD [REPLACE] code", "Add a library, and return its name.")
+@_changing("LOAD [REPLACE] code", "Add a library, and return its name.")
 def load(context: Context, *arguments: bytes) -> Reply:
     if context.keyspace.is_full:
         raise out_of_memory()
@@ -132,7 +132,7 @@ def load(context: Context, *arguments: bytes) -> Reply:
     return library.name
 
 
-@_FUNCTION.define("DELETE library", "Remove a library.")
+@_changing("DELETE library", "Remove a library.")
 def delete(context: Context, name: bytes) -> Reply:
     store = context.keyspace.scripts
     if name not in store.libraries:
@@ -141,10 +141,10 @@ def delete(context: Context, name: bytes) -> Reply:
     return OK
 
 
-@_FUNCTION.define("FLUSH [ASYNC | SYNC]", "Remove all libraries.")
+@_changing("FLUSH [ASYNC | SYNC]", "Remove all libraries.")
 def flush(context: Context, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
     if surplus:
-        raise _too_many_arguments("FLUSH")
+        raise _FUNCTION.refusal(SURPLUS, b"FLUSH")
     if mode.upper() not in {b"ASYNC", b"SYNC"}:
         raise CommandError("FUNCTION FLUSH only supports SYNC|ASYNC option")
     context.keyspace.scripts.set_libraries(())
@@ -216,12 +216,12 @@ def _sources_in(payload: bytes) -> list[bytes]:
         raise wrong from None
 
 
-@_FUNCTION.define("RESTORE payload [APPEND | REPLACE | FLUSH]", "Add the libraries of a dump.")
+@_changing("RESTORE payload [APPEND | REPLACE | FLUSH]", "Add the libraries of a dump.")
 def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplus: bytes) -> Reply:
     if context.keyspace.is_full:
         raise out_of_memory()
     if surplus:
-        raise _too_many_arguments("RESTORE")
+        raise _FUNCTION.refusal(SURPLUS, b"RESTORE")
     store, policy = context.keyspace.scripts, policy.upper()
     if policy not in {b"APPEND", b"REPLACE", b"FLUSH"}:
         raise CommandError(
@@ -236,3 +236,6 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
         new[library.name] = library
     store.set_libraries((new if policy == b"FLUSH" else store.libraries | new).values())
     return OK
+
+
+_FUNCTION.define_help()

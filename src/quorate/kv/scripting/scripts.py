@@ -28,9 +28,13 @@ running_command = partial(
     counts_own_work=True,
     is_raw=True,
     keys=keys_of_script,
+    cost_keys=lambda arguments: (cost_key(arguments[1], arguments[3:]),),
 )
 _running = partial(running_command, SCRIPTS)
-_SCRIPT = Subcommands("SCRIPT")
+_SCRIPT = Subcommands[Reply]("SCRIPT", "scripting")
+
+COMPILES: Final = (-1,)
+"""As cost keys: the call compiles a text, and never has an estimate."""
 
 _SHA_BYTES: Final = 40
 _HASHED_PER_STEP: Final = 32
@@ -168,7 +172,8 @@ def evalsha_ro(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) 
     level=6,
     counts_own_work=True,
     is_raw=True,
-    subcommands={"exists flush help kill load": "scripting"},
+    subcommands=_SCRIPT,
+    cost_keys=lambda arguments: COMPILES if arguments[1].upper() == b"LOAD" else (),
 )
 def script_(context: Context, *arguments: bytes) -> Reply:
     return _SCRIPT.execute(context, arguments)
@@ -199,3 +204,6 @@ def load(context: Context, source: bytes) -> Reply:
     sha = _name_of(context, source)
     _keep(context, sha, source, is_loaded=True)
     return sha
+
+
+_SCRIPT.define_help()

@@ -1,75 +1,84 @@
 """What defines a command: its syntax, its flags, a sentence on it, and the function that runs it.
 
-Everything that a server knows of a command comes from here: how its arguments are checked, what
-`COMMAND` says of it, its place in the manual, and where it may be used. A family of commands is a
-module such as `strings`:
+Everything that a node knows of a command comes from here: how its arguments are checked, what
+`COMMAND` says of it, its place in the manual, and where it may be used. Each module of commands has
+a `Family`:
 
-    @strings.command("GET key", "readonly fast", "The value of a key.")
-    def get(call, key):
-        return call.database.get(key)
+    @STRINGS.command("GET key", "readonly fast", "The value of a key.")
+    def get(context, key):
+        return context.database.get(key)
 
-The function gets the arguments, with integers as int, and a `Context`. It returns the reply as a
+The function gets a `Context` and the arguments, with integers as int. It returns the reply as a
 value or raises a `CommandError`, and then it must not have changed anything. A read runs on one
-server, a write on every server when its entry is applied. So a write depends on nothing but its
+node, a write on every node when its entry is applied. So a write depends on nothing but its
 arguments and what the `Context` holds.
+
+Commands about a connection or a node are defined in the same way; see `node.commands`.
 """
 
 from collections.abc import Callable
+from enum import Enum, auto
+from typing import Any
 from zlib import crc32
 
 from quorate.kv.data.events import WorkMeasured
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
+from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 Run = Callable[..., Reply]
 """Takes a `Context` and the arguments."""
+FindCostKeys = Callable[[list[bytes]], tuple[int, ...]]
+"""Takes name and arguments of a call; see `Command.cost_keys`."""
 
 
-ALWAYS = "*"
-"""As `Command.value_option`: with or without options."""
-_LONGEST_NAME = 32
+class Returns(Enum):
+    """The stored data in a reply, from which a node guesses its size before it exists."""
+
+    OTHER = auto()
+    """Of a write: little, or what it removes, which it cannot answer twice."""
+    VALUES = auto()
+    """A read that answers with the whole strings of its keys."""
+    OLD_VALUE = auto()
+    """A write that answers with the string that its key had."""
+    OLD_VALUE_WITH_GET = auto()
+    """As `OLD_VALUE`, if the call has the option `GET`."""
+    ELEMENT = auto()
+    """A write that moves an element of its first key, and answers with it."""
+    MEMBERS = auto()
+    """A write that may answer with the members of its first key."""
 
 
-class Command:
-    """One command.
+class Definition:
+    """What all commands have, those on the data and those about a connection or a node.
 
-    Its categories and the rights that it needs decide what an entry does, so they belong to a
-    level.
+    Categories and rights decide what an entry does, so they belong to a feature level.
 
     Args:
-        syntax: see below, as for most arguments.
         flags: may also name further categories, as in `write @dangerous`.
         keys: the rights needed for the first, second and further keys, as in `rw w`, or a function
-            that finds them. By default `r` for a read and `w` for a write; see `access.RIGHTS`.
-        subcommands: their flags and categories, by their names with blanks between them.
+            that finds them; see `access.RIGHTS`.
 
     Attributes:
         name: in lower case.
-        syntax: see `Syntax`.
-        flags: as Redis names them; with `write` or `may_replicate` it goes through the log.
-        group: the family that it belongs to.
+        syntax: checks the arguments.
+        flags: as Redis names them.
+        group: of commands, as Redis names it.
         summary: one sentence for people.
-        level: the least level of a cluster that has it.
-        run: executes it; None for a command that concerns a connection or a node, not the data.
-        is_write: whether it may change the data.
-        may_add_data: whether `maxmemory` refuses it.
-        is_scripting: whether it runs or keeps scripts.
-        is_slow: whether it may take some milliseconds.
-        counts_own_work: whether it counts its work and checks the size of its reply at every
-            level that has it. The first commands on strings and keys do not.
-        may_take_long: whether it is slow, or its time and its reply grow with a collection.
-        cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
-        value_option: with it, a write answers with the value that its only key had.
+        level: the feature level that adds it.
         categories: for permissions.
-        subcommands: the categories of each, by names such as `client|id`.
-        position: among the commands of the client protocol, for what a node counts by command.
+        subcommands: None if it has none.
+        traits: how a node treats it; see `node.traits`. A command on the data has none.
+        is_write: whether it is a command on the data that goes through the log.
+        is_scripting: whether it runs or keeps scripts.
+        may_take_long: whether it is slow, or its time and its reply grow with a collection.
     """
 
-    def __init__(  # noqa: PLR0913 - one for each trait
+    def __init__(
         self,
         syntax: Syntax,
         flags: str,
@@ -77,47 +86,44 @@ class Command:
         *,
         group: str,
         level: int,
-        run: Run | None = None,
-        is_slow: bool = False,
-        counts_own_work: bool = False,
-        value_option: str = "",
-        keys: str | FindKeys = "",
-        subcommands: dict[str, str] | None = None,
+        keys: str | FindKeys,
+        subcommands: Subcommands[Any] | None,
     ) -> None:
         self.name = syntax.name
-        self.position = 0
         self.syntax = syntax
         self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
         self.group = group
         self.summary = summary
         self.level = level
-        self.run = run
-        self.is_write = run is not None and not {"write", "may_replicate"}.isdisjoint(self.flags)
-        self.may_add_data = "denyoom" in self.flags
-        self.is_scripting = group == "scripting"
-        self.is_slow = is_slow
-        self.counts_own_work = counts_own_work
-        self.may_take_long = is_slow or (counts_own_work and "fast" not in self.flags)
-        is_estimated = self.may_take_long and not self.is_scripting
-        self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
-        self.value_option = value_option
         self.categories = categories_of(f"{flags} {group}")
-        self.subcommands = {
-            f"{self.name}|{name}": categories_of(traits)
-            for names, traits in (subcommands or {}).items()
-            for name in names.split()
-        }
+        self.subcommands = subcommands
+        self.traits: tuple[Enum, ...] = ()
+        self.is_write = False
+        self.is_scripting = group == "scripting"
+        self.may_take_long = False
         self._find_keys = None if isinstance(keys, str) else keys
-        rights = keys if keys and isinstance(keys, str) else "w" if self.is_write else "r"
-        self._rights = [RIGHTS[each] for each in rights.split()]
+        self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
     def permission(self, arguments: list[bytes]) -> tuple[str, tuple[str, ...]]:
         """Returns the name of a call in rules, such as `get` or `client|id`, and its categories."""
-        if self.subcommands and len(arguments) > 1:
-            name = f"{self.name}|{arguments[1][:_LONGEST_NAME].lower().decode('latin-1')}"
-            if name in self.subcommands:
-                return name, self.subcommands[name]
+        subcommands = self.subcommands
+        if subcommands is not None and subcommands.has_rules and len(arguments) > 1:
+            subcommand = subcommands.find(arguments[1])
+            if subcommand is not None:
+                return subcommand.name, subcommand.categories
         return self.name, self.categories
+
+    def subcommand_rules(self) -> dict[str, tuple[str, ...]]:
+        """Returns the categories of the subcommands that rules can name, by those names."""
+        return {} if self.subcommands is None else self.subcommands.rules()
+
+    def traits_of(self, arguments: list[bytes]) -> tuple[Enum, ...]:
+        """Returns the traits of a call: those of the command and of its subcommand."""
+        if self.subcommands is not None and len(arguments) > 1:
+            subcommand = self.subcommands.find(arguments[1])
+            if subcommand is not None:
+                return self.traits + subcommand.traits
+        return self.traits
 
     def used_keys(self, arguments: list[bytes]) -> UsedKeys:
         """Returns the keys of a call, each with the rights that it needs."""
@@ -133,17 +139,77 @@ class Command:
             used += [(key, rights[last]) for key in keys[start : start + PART_ITEMS]]
         return used
 
+
+class Command(Definition):
+    """A command on the data. With the flag `write` or `may_replicate` it goes through the log.
+
+    Args:
+        keys: by default `r` for a read and `w` for a write.
+        cost_keys: of a command on scripts, which costs what its script costs.
+
+    Attributes:
+        run: executes it.
+        may_add_data: whether `maxmemory` refuses it.
+        is_slow: whether it may take some milliseconds.
+        counts_own_work: whether it counts its work and checks the size of its reply at every
+            level that has it. The first commands on strings and keys do not.
+        returns: the stored data in its reply.
+        cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
+        is_cheap: whether a call without options is quick and has a short reply.
+    """
+
+    def __init__(  # noqa: PLR0913 - one for each trait
+        self,
+        syntax: Syntax,
+        flags: str,
+        summary: str,
+        run: Run,
+        *,
+        group: str,
+        level: int,
+        keys: str | FindKeys,
+        subcommands: Subcommands[Reply] | None,
+        is_slow: bool,
+        counts_own_work: bool,
+        returns: Returns,
+        cost_keys: FindCostKeys | None,
+    ) -> None:
+        is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
+        keys = keys or ("w" if is_write else "r")
+        super().__init__(
+            syntax, flags, summary, group=group, level=level, keys=keys, subcommands=subcommands
+        )
+        self.run = run
+        self.is_write = is_write
+        self.may_add_data = "denyoom" in self.flags
+        self.is_slow = is_slow
+        self.counts_own_work = counts_own_work
+        self.may_take_long = is_slow or (counts_own_work and "fast" not in self.flags)
+        self.returns = returns
+        is_estimated = self.may_take_long and cost_keys is None
+        self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
+        has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
+        self.is_cheap = has_short_reply and not self.may_take_long
+        self._find_cost_keys = cost_keys
+
+    def cost_keys(self, arguments: list[bytes]) -> tuple[int, ...]:
+        """Returns the key by which a node estimates a call that may take long; else nothing."""
+        if self._find_cost_keys is not None:
+            return self._find_cost_keys(arguments)
+        return (self.cost_key,) if self.cost_key else ()
+
     def returned_key(self, arguments: list[bytes]) -> bytes | None:
         """Returns the key if this write answers with the value that the key had."""
-        if self.value_option == ALWAYS:
+        if self.returns is Returns.OLD_VALUE:
             return arguments[1]
-        if not self.value_option or len(arguments) == self.syntax.plain_length:
+        has_options = len(arguments) != self.syntax.plain_length
+        if not has_options or self.returns is not Returns.OLD_VALUE_WITH_GET:
             return None
         try:
             _, options = self.syntax.parse(arguments)
         except CommandError:
             return None
-        return arguments[1] if self.value_option in options else None
+        return arguments[1] if "GET" in options else None
 
     def execute(self, context: Context, words: list[bytes]) -> Reply:
         """Runs the command.
@@ -155,7 +221,6 @@ class Command:
         Raises:
             CommandError: it changed nothing.
         """
-        assert self.run is not None
         if len(words) == self.syntax.plain_length:
             context.options = NO_OPTIONS
             return self.run(context, *words[1:])
@@ -176,11 +241,11 @@ class Command:
 
 
 class Family:
-    """Commands that belong together.
+    """The commands of one module.
 
     Args:
-        group: as Redis names them.
-        title: for people.
+        group: as Redis names it.
+        title: of their section in the manual.
 
     Attributes:
         commands: by name, in capitals.
@@ -191,29 +256,6 @@ class Family:
         self.title = title
         self.commands: dict[bytes, Command] = {}
 
-    def add(
-        self,
-        syntax: str,
-        flags: str,
-        summary: str,
-        *,
-        level: int = 1,
-        keys: str = "",
-        subcommands: dict[str, str] | None = None,
-    ) -> None:
-        """Defines a command that is executed elsewhere."""
-        self._add(
-            Command(
-                Syntax(syntax),
-                flags,
-                summary,
-                group=self.group,
-                level=level,
-                keys=keys,
-                subcommands=subcommands,
-            )
-        )
-
     def command(  # noqa: PLR0913 - one for each trait
         self,
         syntax: str,
@@ -223,26 +265,17 @@ class Family:
         level: int = 1,
         unknown_option: str = "syntax error",
         is_raw: bool = False,
-        value_option: str = "",
+        keys: str | FindKeys = "",
+        subcommands: Subcommands[Reply] | None = None,
         is_slow: bool = False,
         counts_own_work: bool = False,
-        keys: str | FindKeys = "",
-        subcommands: dict[str, str] | None = None,
+        returns: Returns = Returns.OTHER,
+        cost_keys: FindCostKeys | None = None,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
-        Args:
-            syntax: see `Syntax`.
-            flags: see `Command`.
-            summary: see `Command`.
-            level: see `Command`.
-            unknown_option: the error for one; `{}` stands for what was sent.
-            is_raw: see `Syntax`.
-            value_option: see `Command`.
-            is_slow: see `Command`.
-            counts_own_work: see `Command`.
-            keys: see `Command`.
-            subcommands: see `Command`.
+        `Syntax` explains `syntax`, `unknown_option` and `is_raw`; `Definition` and `Command`
+        explain the other arguments.
         """
 
         def define(run: Run) -> Run:
@@ -250,19 +283,17 @@ class Family:
                 Syntax(syntax, unknown_option, is_raw=is_raw),
                 flags,
                 summary,
+                run,
                 group=self.group,
                 level=level,
-                run=run,
-                is_slow=is_slow,
-                counts_own_work=counts_own_work,
-                value_option=value_option,
                 keys=keys,
                 subcommands=subcommands,
+                is_slow=is_slow,
+                counts_own_work=counts_own_work,
+                returns=returns,
+                cost_keys=cost_keys,
             )
-            self._add(command)
+            self.commands[command.name.upper().encode()] = command
             return run
 
         return define
-
-    def _add(self, command: Command) -> None:
-        self.commands[command.name.upper().encode()] = command

@@ -1,47 +1,154 @@
-"""Subcommands that a table defines."""
+"""Subcommands, such as `SCRIPT LOAD` or `CLIENT ID`. Each is one definition, as a command is.
 
-from collections.abc import Callable
+    _SCRIPT = Subcommands("SCRIPT", "scripting")
+
+    @_SCRIPT.define("LOAD script", "Keep a script for EVALSHA, and return its SHA-1.")
+    def load(context, source): ...
+
+The command's own function calls `execute`, after whatever all of its subcommands have in common.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from enum import Enum
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Run
-from quorate.kv.table.help import help_on
+from quorate.kv.table.access import categories_of
 from quorate.kv.table.shebang import shown
-from quorate.kv.table.syntax import Syntax
-from quorate.protocol.replies import Reply
+from quorate.protocol.replies import Reply, SimpleString
+
+ResultT = TypeVar("ResultT")
+
+UNKNOWN: Final = "unknown subcommand '{given}'. Try {command} HELP."
+WRONG_NUMBER: Final = "wrong number of arguments for '{name}' command"
+SURPLUS: Final = (
+    "unknown subcommand or wrong number of arguments for '{given}'. Try {command} HELP."
+)
+_LONGEST_NAME: Final = 32
+_optional_part = re.compile(r"\[.*\]").sub
 
 
-class Subcommands:
-    """Those of one command, which is named in capitals. `HELP` is one of them."""
+class Subcommand(NamedTuple):
+    """One form of a subcommand. Its forms differ in their number of arguments.
 
-    def __init__(self, command: str) -> None:
+    Attributes:
+        name: as in rules, such as `client|id`.
+        syntax: as `HELP` shows it; empty for the call without a subcommand.
+        summary: one sentence for people.
+        categories: for permissions.
+        traits: see `Definition`.
+        is_listed: whether `HELP` shows it.
+        wrong_length: the error for a wrong number of arguments; empty if any number will do.
+        least_length: of a call, with the name of the subcommand.
+    """
+
+    name: str
+    syntax: str
+    summary: str
+    categories: tuple[str, ...]
+    traits: tuple[Enum, ...]
+    is_listed: bool
+    wrong_length: str
+    least_length: int
+
+    def takes(self, length: int) -> bool:
+        """Whether a call may have this length. The function refuses a surplus of optional parts."""
+        if length == self.least_length or not self.wrong_length:
+            return True
+        return length > self.least_length and "[" in self.syntax
+
+
+class Subcommands(Generic[ResultT]):
+    """The subcommands of one command.
+
+    Args:
+        command: its name, in capitals.
+        flags: of a subcommand that names none; see `access.categories_of`. With None, rules cannot
+            name single subcommands.
+        error: replaces both `UNKNOWN` and `WRONG_NUMBER`.
+
+    Attributes:
+        has_rules: whether rules can name single subcommands.
+        forms: in the order of their definition.
+    """
+
+    def __init__(self, command: str, flags: str | None, *, error: str = "") -> None:
+        self.has_rules = flags is not None
+        self.forms: list[Subcommand] = []
         self._command = command
-        self._help: dict[str, str] = {}
-        self._runs: dict[bytes, tuple[Syntax, Run]] = {
-            b"HELP": (Syntax("HELP"), lambda _: help_on(command, self._help))
-        }
+        self._flags = flags or ""
+        self._error = error
+        self._runs: dict[bytes | None, list[tuple[Subcommand, Callable[..., ResultT | Reply]]]] = {}
 
-    def define(self, text: str, sentence: str) -> Callable[[Run], Run]:
-        """Returns a decorator for a function that gets the arguments behind the subcommand."""
+    def define(
+        self,
+        syntax: str,
+        summary: str,
+        *traits: Enum,
+        flags: str | None = None,
+        is_listed: bool = True,
+        wrong_length: str | None = None,
+    ) -> Callable[[Callable[..., ResultT | Reply]], Callable[..., ResultT | Reply]]:
+        """Returns a decorator for a function that gets the context and the further arguments."""
+        word = syntax.partition(" ")[0]
+        form = Subcommand(
+            f"{self._command}|{word}".lower(),
+            syntax,
+            summary,
+            categories_of(self._flags if flags is None else flags),
+            traits,
+            is_listed,
+            (self._error or WRONG_NUMBER) if wrong_length is None else wrong_length,
+            len(_optional_part("", syntax).split()),
+        )
 
-        def add(run: Run) -> Run:
-            self._runs[text.split(maxsplit=1)[0].encode()] = Syntax(text), run
-            self._help[text] = sentence
+        def add(run: Callable[..., ResultT | Reply]) -> Callable[..., ResultT | Reply]:
+            self.forms.append(form)
+            self._runs.setdefault(word.encode() or None, []).append((form, run))
             return run
 
         return add
 
-    def execute(self, context: Context, arguments: tuple[bytes, ...]) -> Reply:
-        """Runs the subcommand that the first word names."""
-        found = self._runs.get(arguments[0].upper())
-        if found is None:
-            raise CommandError(
-                f"unknown subcommand '{shown(arguments[0])}'. Try {self._command} HELP."
-            )
-        syntax, run = found
-        try:
-            syntax.check_length([*arguments])
-        except CommandError:
-            name = f"{self._command.lower()}|{syntax.name}"
-            raise CommandError(f"wrong number of arguments for '{name}' command") from None
-        return run(context, *arguments[1:])
+    def define_help(self, *, flags: str | None = None, wrong_length: str | None = None) -> None:
+        """Defines `HELP`, which answers as in Redis. Call it after all other definitions."""
+        self.define("HELP", "Print this help.", flags=flags, wrong_length=wrong_length)(self._help)
+
+    def _help(self, *_: object) -> Reply:
+        lines = [f"{self._command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
+        for form in self.forms:
+            if form.is_listed:
+                lines += [form.syntax or "(no subcommand)", f"    {form.summary}"]
+        return [SimpleString(line) for line in lines]
+
+    def find(self, word: bytes) -> Subcommand | None:
+        """Returns the first form of the subcommand with this name."""
+        found = self._runs.get(word[:_LONGEST_NAME].upper())
+        return None if found is None else found[0][0]
+
+    def rules(self) -> dict[str, tuple[str, ...]]:
+        """Returns the categories by name. Subcommands with equal categories stand together."""
+        forms = sorted(self.forms, key=lambda form: (form.syntax == "HELP", form.name))
+        groups = [form.categories for form in forms if form.syntax]
+        forms = [form for form in forms if form.syntax and self.has_rules]
+        forms.sort(key=lambda form: (groups.index(form.categories), form.name))
+        return {form.name: form.categories for form in forms}
+
+    def unknown(self, word: bytes) -> CommandError:
+        """Returns the error for a word that names no subcommand."""
+        return self.refusal(self._error or UNKNOWN, word)
+
+    def execute(self, context: object, arguments: Sequence[bytes]) -> ResultT | Reply:
+        """Runs the subcommand that the first argument names."""
+        forms = self._runs.get(arguments[0].upper() if arguments else None)
+        if forms is None:
+            raise self.unknown(arguments[0])
+        for form, run in forms:
+            if form.takes(len(arguments)):
+                return run(context, *arguments[1:])
+        raise self.refusal(form.wrong_length, arguments[0])
+
+    def refusal(self, text: str, given: bytes) -> CommandError:
+        """Returns an error such as `SURPLUS` for a subcommand as the client has spelt it."""
+        name = f"{self._command}|{shown(given)}".lower()
+        return CommandError(text.format(given=shown(given), command=self._command, name=name))

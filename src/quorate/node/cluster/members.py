@@ -1,4 +1,4 @@
-"""The operator's commands on the members of the cluster, `QUORATE.MEMBER ...`.
+"""Changes of the members that an operator orders with `QUORATE.MEMBER`.
 
 Only the leader executes them. Each becomes one entry of the log, and is answered when the entry is
 appended; the leader's status tells when it is committed. A number may pass from one member to the
@@ -15,19 +15,14 @@ from collections.abc import Mapping
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
 from quorate.node.connections.requests import printable
-from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import (
-    MAX_NODE_ID,
     ChangeRefusal,
     Configuration,
-    ConfigurationError,
     Member,
     NodeId,
 )
 from quorate.replica.replica import Replica
-
-_MAX_TEXT_BYTES = 256  # of an address or a data id, as in the hello of a peer
 
 
 class Members:
@@ -66,68 +61,41 @@ class Members:
         else:
             self._replica.change_configuration(completed, now)  # if refused, it is tried again
 
-    def execute(self, arguments: list[bytes], now: int, *, leader_address: str | None) -> None:
-        """Executes a command.
+    # ------------------------------------------------------------------ orders, for the leader
+    # Each raises `CommandError` or `ConfigurationError` with a text that says what to do.
 
-        Args:
-            arguments: with the command's name.
-            now: in microseconds.
-            leader_address: where clients reach the leader, if it is known.
+    def find(self, node: NodeId) -> Member:
+        member = self._raft.configuration.member(node)
+        if member is None:
+            raise CommandError(f"there is no member {node}")
+        return member
 
-        Raises:
-            CommandError: it is not executed; the text says why and what to do.
-        """
-        if not self._raft.is_leader:
-            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
-        try:
-            self._perform(self._without_data_id([arguments[1].upper(), *arguments[2:]]), now)
-        except ConfigurationError as error:
-            raise CommandError(str(error)) from error
+    def check_data_id(self, node: NodeId, data_id: bytes) -> None:
+        """Refuses an order that was meant for an earlier member with this number."""
+        member = self._raft.configuration.member(node)
+        if member is not None and member.data_id.encode() != data_id:
+            raise CommandError(
+                f"not executed: member {member.id} is not the one with the data directory "
+                f"{printable(data_id)}: see `quorate member list`",
+                code="OUTDATED",
+            )
 
-    def _without_data_id(self, command: list[bytes]) -> list[bytes]:
-        """Checks `DATA data-id` behind the number of a member, and returns the other words."""
-        match command:
-            case [name, node, *rest, option, data_id] if option.upper() == b"DATA":
-                member = self._raft.configuration.member(_node_id(node))
-                if member is not None and member.data_id.encode() != data_id:
-                    raise CommandError(
-                        f"not executed: member {member.id} is not the one with the data directory "
-                        f"{printable(data_id)}: see `quorate member list`",
-                        code="OUTDATED",
-                    )
-                return [name, node, *rest]
-            case _:
-                return command
+    def add(self, member: Member, now: int, *, promote: bool) -> None:
+        self._change(self._with_added(member, promote=promote), now)
 
-    def _perform(self, command: list[bytes], now: int) -> None:
-        match command:
-            case [b"ADD", node, peer, client, data_id]:
-                member = _member(node, peer, client, data_id)
-                self._change(self._with_added(member, promote=True), now)
-            case [b"ADD", node, peer, client, data_id, option] if option.upper() == b"LEARNER":
-                member = _member(node, peer, client, data_id)
-                self._change(self._with_added(member, promote=False), now)
-            case [b"REMOVE", node]:
-                configuration = self._without(_node_id(node), force=False)
-                self._lead_no_more_if_removed(configuration, now)
-                self._change(configuration, now)
-            case [b"REMOVE", node, option] if option.upper() == b"FORCE":
-                self._change(self._without(_node_id(node), force=True), now)
-            case [b"PROMOTE", node]:
-                self._change(self._with_promoting(_node_id(node)), now)
-            case [b"ADDRESS", node, peer, client]:
-                self._change(self._with_addresses(_node_id(node), peer, client), now)
-            case [b"TRANSFER"]:
-                self._transfer(None, now)
-            case [b"TRANSFER", node]:
-                self._transfer(_node_id(node), now)
-            case _:
-                raise CommandError(
-                    "syntax: QUORATE.MEMBER ADD id peer client data-id [LEARNER] | "
-                    "REMOVE id [FORCE] | PROMOTE id | ADDRESS id peer client | TRANSFER [id]"
-                )
+    def remove(self, node: NodeId, now: int, *, force: bool) -> None:
+        configuration = self._without(node, force=force)
+        if not force:
+            self._lead_no_more_if_removed(configuration, now)
+        self._change(configuration, now)
 
-    # ------------------------------------------------------------------ changes
+    def promote(self, node: NodeId, now: int) -> None:
+        self._change(self._with_promoting(node), now)
+
+    def move(self, member: Member, now: int) -> None:
+        """Gives a member other addresses."""
+        self._check_addresses(member)
+        self._change(self._raft.configuration.with_member(member), now)
 
     def _change(self, configuration: Configuration, now: int) -> None:
         if configuration == self._raft.configuration:
@@ -166,14 +134,6 @@ class Members:
         if not force:
             self._check_quorum(configuration, node)
         return configuration
-
-    def _with_addresses(self, node: NodeId, peer: bytes, client: bytes) -> Configuration:
-        present = self._raft.configuration.member(node)
-        if present is None:
-            raise CommandError(f"there is no member {node}")
-        member = Member(node, _address(peer), _address(client), present.data_id)
-        self._check_addresses(member)
-        return self._raft.configuration.with_member(member)
 
     def _check_addresses(self, member: Member) -> None:
         if member.peer_address == member.client_address:
@@ -226,7 +186,8 @@ class Members:
             self._replica.transfer_leadership(successor, now)
             raise CommandError("not now: leadership is handed over first", code="TRYAGAIN")
 
-    def _transfer(self, to: NodeId | None, now: int) -> None:
+    def transfer(self, to: NodeId | None, now: int) -> None:
+        """Hands the leadership to a member; by default to the best successor."""
         successor = self._replica.successor(now)
         to = to or successor
         if not self._raft.is_leader:
@@ -245,24 +206,3 @@ class Members:
             raise CommandError(f"not now: node {to} is being brought up", code="TRYAGAIN")
         if not self._replica.transfer_leadership(to, now):
             raise CommandError("not now: leadership is being handed over", code="TRYAGAIN")
-
-
-def _member(node: bytes, peer: bytes, client: bytes, data_id: bytes) -> Member:
-    if not data_id or len(data_id) > _MAX_TEXT_BYTES or not data_id.isascii():
-        raise CommandError(f"bad data id '{printable(data_id)}': see `quorate status` of the node")
-    return Member(_node_id(node), _address(peer), _address(client), data_id.decode())
-
-
-def _node_id(argument: bytes) -> NodeId:
-    if not argument.isdigit() or len(argument) > 10 or not 1 <= int(argument) <= MAX_NODE_ID:
-        raise CommandError(f"'{printable(argument)}' is not the id of a node")
-    return NodeId(int(argument))
-
-
-def _address(argument: bytes) -> str:
-    text = printable(argument, _MAX_TEXT_BYTES)
-    try:
-        check_advertised_address(text)
-    except ValueError as error:
-        raise CommandError(str(error)) from error
-    return text

@@ -1,1 +1,13 @@
-"""The commands about a connection, the node or the cluster. Those on data are in `kv.commands`."""
+"""The commands about a connection, a node or the cluster. `kv.commands` has those on the data.
+
+Each module has a `NodeFamily`, and `catalogue` lists them. A command is one definition:
+
+    @CONNECTION.command("QUIT", "fast noscript no_auth", "Ends the connection.", Trait.NOT_QUEUED)
+    def quit_(context):
+        context.close()
+        return OK
+
+Behind syntax, flags and summary stand the traits (`node.traits`). The function gets a `NodeContext`
+and the arguments as bytes; if the syntax has optional ones, it takes any number. It returns a
+reply, a request or a wait (`CommandResult`), or raises a `CommandError`.
+"""

@@ -1,273 +1,71 @@
-"""`QUORATE.BACKUP`: hands a client one state of the cluster as a file (`storage.backup`).
+"""`QUORATE.BACKUP`. `node.backups` keeps the state of a download, and explains its steps."""
 
-1. `BEGIN` is a linearizable read. When it is confirmed, this node has applied every write that was
-   acknowledged before, and a snapshot from then on has them all.
-2. `PROGRESS` tells how far the snapshot is taken and checked.
-3. Each `READ` answers the next piece. While the disk has not delivered it, the connection waits.
-
-A backup keeps its snapshot on the disk even when newer ones replace it. So a node has one backup at
-a time, which ends with its last piece, with its connection, or after `IDLE_US` without a command.
-"""
-
-from collections import deque
-from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import partial
-from itertools import count
 
+from quorate.kv.acl.users import User
 from quorate.kv.errors import CommandError
-from quorate.kv.query import Query
-from quorate.node.backup_jobs import (
-    BackupChecked,
-    BackupFailed,
-    BackupJob,
-    BackupOpened,
-    BackupRead,
-    BackupResult,
-    CheckBackup,
-    CloseBackup,
-    OpenBackup,
-    ReadBackup,
-)
-from quorate.node.connections.connection import Connection
+from quorate.kv.table.subcommands import Subcommands
+from quorate.node.commands.context import NodeContext
 from quorate.node.connections.requests import EMPTY_QUERY, Read
-from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
-from quorate.node.monitoring.audit import describe_client
-from quorate.node.ready import GatewayReady
-from quorate.protocol.replies import OK, ErrorReply, Reply
-from quorate.replica.replica import Replica
-
-PIECE_BYTES = 64 * 1024
-"""Of each reply to `READ` but the last. It is part of the protocol."""
-PIECES_AT_A_TIME = 16
-"""Pieces that are read from the disk together. Less than twice as many wait in memory."""
-IDLE_US = 30_000_000
-"""A backup ends when its client has sent none of its commands for this time."""
-_NOT_TIMED = 0
-"""The deadline after a `BEGIN`, whose read may have taken long: the next turn starts the time."""
-
-TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
-
-_BUSY = ErrorReply("TRYAGAIN", "another backup is being sent: wait for its end")
-_NO_SPACE = ErrorReply(
-    "NOSPACE", "the node has no room on its disk for a snapshot: free some space"
+from quorate.node.parsing.definition import (
+    Admission,
+    Barrier,
+    CommandResult,
+    NodeFamily,
 )
-_UNREADABLE = ErrorReply(
-    "IOERR", "the snapshot cannot be read, see the node's log: try again, or use another node"
+from quorate.node.parsing.parser import Arguments, Parser
+from quorate.node.traits import Trait
+from quorate.protocol.replies import ErrorReply, Reply
+
+BACKUPS = NodeFamily("quorate", "Backups", Trait.NOT_IN_TRANSACTION)
+_BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
+
+
+def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
+    """A backup has all keys and all users, so it is for users that could allow themselves all."""
+    for needed in ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"]):
+        user.check(parser.table.commands[needed[0]], needed)
+
+
+@BACKUPS.command(
+    "QUORATE.BACKUP subcommand",
+    "admin noscript @quorate",
+    "Hands out a backup of the cluster.",
+    Trait.ON_DATA,
+    Trait.NO_RULE,
+    subcommands=_BACKUP,
+    admission=Admission(
+        check=_check_backup,
+        rule_error="A backup has no rule of its own: it needs +quorate.snapshot +acl|setuser",
+    ),
 )
-_NOT_BEGUN = ErrorReply(
-    "ERR",
-    "this connection has no backup: send QUORATE.BACKUP BEGIN. A backup ends after "
-    f"{IDLE_US // 1_000_000} s without a command",
-)
-_NOT_READY = ErrorReply("ERR", "the backup is not ready: wait until PROGRESS says so")
+def backup(context: NodeContext, subcommand: bytes) -> CommandResult:
+    if _BACKUP.find(subcommand) is None:
+        return ErrorReply("ERR", "QUORATE.BACKUP has the subcommands BEGIN, PROGRESS and READ")
+    return _BACKUP.execute(context, [subcommand])
 
 
-@dataclass(slots=True)
-class _Download:
-    """One backup.
-
-    Attributes:
-        number: in its jobs.
-        connection: of its client.
-        index: the least index that it has to cover; once it is open, the one that it covers.
-        stage: as `PROGRESS` answers it.
-        size: of the file; 0 until it is open.
-        done: bytes that are checked, and then bytes that were sent.
-        fetched: bytes that the disk has delivered.
-        pieces: those that were not sent yet.
-        is_fetching: whether a `ReadBackup` has no result yet.
-    """
-
-    number: int
-    connection: Connection
-    index: int
-    stage: bytes = TAKING
-    size: int = 0
-    done: int = 0
-    fetched: int = 0
-    pieces: deque[bytes] = field(default_factory=deque)
-    is_fetching: bool = False
+@_BACKUP.define("BEGIN", "Begin a backup that has every write acknowledged so far.")
+def begin(context: NodeContext) -> Barrier:
+    return Barrier(Read(EMPTY_QUERY, partial(_begin_after_read, context)))
 
 
-class Backups:
-    """The backups of one node.
+def _begin_after_read(context: NodeContext, _result: Reply) -> Reply:
+    """Checks the permission again, now that this node knows the present users."""
+    connection, arguments = context.connection, context.arguments
+    command = context.parser.find(arguments)
+    try:
+        context.gateway.authorizer.check(connection, command, arguments, context.now)
+    except CommandError as error:
+        return ErrorReply(error.code, error.text)
+    return context.gateway.backups.begin(connection)
 
-    Args:
-        replica: takes snapshots.
-        waits: wakes a connection that waits for the disk.
 
-    Attributes:
-        deadline: when to call `expire`; None without a backup. Read-only.
-        jobs: what `hand_over` has for the driver; read-only.
-    """
+@_BACKUP.define("PROGRESS", "Return the stage, the bytes done in it, the size and the index.")
+def progress(context: NodeContext) -> Reply:
+    return context.gateway.backups.progress(context.connection, context.now)
 
-    def __init__(self, replica: Replica[Query, Reply], waits: WaitList) -> None:
-        self.deadline: int | None = None
-        self.jobs: list[BackupJob] = []
-        self._replica = replica
-        self._waits = waits
-        self._numbers = count(1)
-        self._download: _Download | None = None
-        self._failed_connection = 0  # has yet to learn that its snapshot cannot be read
-        self._log_lines: list[str] = []  # each comes with a job
 
-    # ------------------------------------------------------------------ commands
-
-    def begin(
-        self, connection: Connection, arguments: list[bytes], check: Callable[[], None]
-    ) -> Read | None:
-        """Returns the read of a `BEGIN`; None for any other call.
-
-        Args:
-            connection: where the call came from.
-            arguments: the call.
-            check: raises `CommandError` unless the user may take a backup. It is called after the
-                read, when this node knows the present users.
-        """
-        if arguments[1].upper() != b"BEGIN":
-            return None
-        return Read(EMPTY_QUERY, partial(self._begin_confirmed, connection, check))
-
-    def _begin_confirmed(
-        self, connection: Connection, check: Callable[[], None], _result: Reply
-    ) -> Reply:
-        try:
-            check()
-        except CommandError as error:
-            return ErrorReply(error.code, error.text)
-        self.forget(connection)
-        if self._download is not None:
-            return _BUSY
-        index = self._replica.state.last_applied
-        self._download = _Download(next(self._numbers), connection, index)
-        self.deadline = _NOT_TIMED
-        if self._replica.raft.snapshot.index < index:
-            self._replica.request_snapshot()
-        return OK
-
-    def wait_for_piece(
-        self, connection: Connection, arguments: list[bytes], now: int
-    ) -> Wait | None:
-        """Returns the wait of a connection that asks for a piece that is not here."""
-        download = self._download_of(connection)
-        if download is None or download.pieces or not download.is_fetching:
-            return None
-        if arguments[1].upper() != b"READ":
-            return None
-        self.deadline = now + IDLE_US
-        return Wait(WaitReason.BACKUP_PIECE, self.deadline)
-
-    def answer(self, connection: Connection, arguments: list[bytes], now: int) -> Reply:
-        """Executes `PROGRESS` or `READ`."""
-        subcommand = arguments[1].upper()
-        if subcommand not in {b"PROGRESS", b"READ"}:
-            return ErrorReply("ERR", "QUORATE.BACKUP has the subcommands BEGIN, PROGRESS and READ")
-        download = self._download_of(connection)
-        if download is None:
-            return _UNREADABLE if connection.id == self._failed_connection else _NOT_BEGUN
-        self.deadline = now + IDLE_US
-        return self._next_piece(download) if subcommand == b"READ" else self._progress(download)
-
-    def _progress(self, download: _Download) -> Reply:
-        """Answers stage, bytes done in that stage, size and index."""
-        if download.stage == TAKING:
-            taker = self._replica.taker
-            if self._replica.raft.snapshot.index >= download.index:
-                download.stage = CHECKING
-                self.jobs.append(OpenBackup(download.number))
-            elif taker.has_failed and taker.snapshot_under_way is None:
-                self._end(download)
-                return _NO_SPACE
-            else:
-                return [TAKING, taker.bytes_taken, 0, download.index]
-        return [download.stage, download.done, download.size, download.index]
-
-    def _next_piece(self, download: _Download) -> Reply:
-        if download.stage != READY:
-            return _NOT_READY
-        piece = download.pieces.popleft()
-        download.done += len(piece)
-        if download.done == download.size:
-            self._end(download)
-        else:
-            self._fetch_more(download)
-        return piece
-
-    def is_sent_to(self, connection: Connection) -> bool:
-        """Whether a connection has begun a backup."""
-        return self._download_of(connection) is not None
-
-    def _download_of(self, connection: Connection) -> _Download | None:
-        download = self._download
-        return download if download is not None and download.connection is connection else None
-
-    # ------------------------------------------------------------------ the disk
-
-    def hand_over(self, ready: GatewayReady) -> None:
-        """Gives the driver the jobs, and the lines for the node's log."""
-        ready.backup_jobs = (*ready.backup_jobs, *self.jobs)
-        ready.audit = (*ready.audit, *self._log_lines)
-        self.jobs, self._log_lines = [], []
-
-    def take_result(self, result: BackupResult) -> None:
-        """Takes in the result of a job."""
-        download = self._download
-        if download is None or download.number != result.number:
-            return
-        match result:
-            case BackupOpened(index=index, size=size):
-                download.index, download.size = index, size
-                client = describe_client(download.connection)
-                self._log_lines.append(f"{client} downloads a backup up to index {index}")
-                self.jobs.append(CheckBackup(download.number))
-            case BackupChecked(size=0):
-                download.stage, download.done = READY, 0
-                self._fetch_more(download)
-            case BackupChecked(size=size):
-                download.done += size
-                self.jobs.append(CheckBackup(download.number))
-            case BackupRead(data=data):
-                download.is_fetching = False
-                download.fetched += len(data)
-                starts = range(0, len(data), PIECE_BYTES)
-                download.pieces.extend(data[start : start + PIECE_BYTES] for start in starts)
-                self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)
-            case BackupFailed():
-                self._failed_connection = download.connection.id
-                self._end(download)
-
-    def _fetch_more(self, download: _Download) -> None:
-        has_room = not download.is_fetching and len(download.pieces) < PIECES_AT_A_TIME
-        if has_room and download.fetched < download.size:
-            download.is_fetching = True
-            length = PIECES_AT_A_TIME * PIECE_BYTES
-            self.jobs.append(ReadBackup(download.number, download.fetched, length))
-
-    # ------------------------------------------------------------------ the end
-
-    def forget(self, connection: Connection) -> None:
-        """Ends the backup of a connection, if it has one."""
-        if connection.id == self._failed_connection:
-            self._failed_connection = 0
-        download = self._download_of(connection)
-        if download is not None:
-            self._end(download)
-
-    def expire(self, now: int) -> None:
-        """Ends the backup if its client has stalled."""
-        download = self._download
-        if self.deadline == _NOT_TIMED:
-            self.deadline = now + IDLE_US
-        elif download is not None and self.deadline is not None and now >= self.deadline:
-            self._log_lines.append(
-                f"the backup for {describe_client(download.connection)} was dropped: nothing has "
-                f"moved for {IDLE_US // 1_000_000} s"
-            )
-            self._end(download)
-
-    def _end(self, download: _Download) -> None:
-        self._download = self.deadline = None
-        self.jobs.append(CloseBackup(download.number))
-        self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)
+@_BACKUP.define("READ", "Return the next piece of the file.")
+def read(context: NodeContext) -> CommandResult:
+    return context.gateway.backups.next_piece(context.connection, context.now)

@@ -1,164 +1,191 @@
 """`CLIENT`: what a connection sets for itself, and which others this node has."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable
 from functools import partial
 
-from quorate.kv.acl.users import Users
 from quorate.kv.errors import CommandError
-from quorate.kv.table.help import help_on
+from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.description import (
-    connection_name,
-    describe_client,
-    printable_name,
-)
+from quorate.node.connections.description import connection_name, describe_client, printable_name
 from quorate.node.connections.requests import printable
-from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
-from quorate.node.parsing.parser import Arguments
+from quorate.node.connections.state import ALL_REQUESTS
+from quorate.node.parsing.definition import (
+    NodeFamily,
+)
+from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply
 
-_LENGTHS = {
-    b"GETNAME": 0,
-    b"ID": 0,
-    b"INFO": 0,
-    b"NO-EVICT": 1,
-    b"NO-TOUCH": 1,
-    b"REPLY": 1,
-    b"SETINFO": 2,
-    b"SETNAME": 1,
-    b"UNPAUSE": 0,
-}
-"""How many arguments the subcommands have that always have as many."""
-_HELP = {
-    "GETNAME": "Return the name of the current connection.",
-    "ID": "Return the ID of the current connection.",
-    "INFO": "Return information about the current client connection.",
-    "KILL <ip:port>": "Kill the connection made from <ip:port>.",
-    "KILL <option> <value> [<option> <value> [...]]": (
-        "Kill connections. Options are ADDR, LADDR, ID, TYPE, USER and SKIPME (yes|no)."
-    ),
-    "LIST [TYPE <type> | ID <id> [<id> ...]]": "Return information about client connections.",
-    "REPLY (ON|OFF|SKIP)": "Control the replies sent to the current connection.",
-    "SETINFO <option> <value>": "Set lib-name or lib-ver of the current connection.",
-    "SETNAME <name>": "Assign the name <name> to the current connection.",
-}
+CLIENTS = NodeFamily("connection", "Clients")
+_CLIENT = Subcommands[Reply]("CLIENT", "connection")
+_ADMIN = "admin connection"
+
 _TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 
-Clients = Mapping[int, Connection]
+
+@CLIENTS.command(
+    "CLIENT subcommand [argument ...]",
+    "admin noscript",
+    "Settings of the connection.",
+    subcommands=_CLIENT,
+)
+def client(context: NodeContext, *arguments: bytes) -> Reply:
+    return _CLIENT.execute(context, arguments)
 
 
-class ClientCommand:
-    """One call.
+@_CLIENT.define("GETNAME", "Return the name of the current connection.")
+def getname(context: NodeContext) -> Reply:
+    return context.state.name or None
 
-    Args:
-        connection: where it came from.
-        clients: all connections of the node, by id.
-        users: that the node knows.
-        now: the present time, in microseconds.
 
-    Attributes:
-        killed: the connections to end.
-    """
+@_CLIENT.define("ID", "Return the ID of the current connection.")
+def id_(context: NodeContext) -> Reply:
+    return context.connection.id
 
-    def __init__(self, connection: Connection, clients: Clients, users: Users, now: int) -> None:
-        self.killed: list[int] = []
-        self._connection = connection
-        self._clients = clients
-        self._users = users
-        self._now = now
 
-    def execute(self, words: Arguments) -> Reply:
-        """Executes the call; returns the reply."""
-        subcommand, arguments = words[1].upper(), words[2:]
-        length = _LENGTHS.get(subcommand)
-        if length is not None and len(arguments) != length:
-            name = subcommand.decode().lower()
-            raise CommandError(f"wrong number of arguments for 'client|{name}' command")
-        match subcommand:
+@_CLIENT.define("INFO", "Return information about the current client connection.")
+def info(context: NodeContext) -> Reply:
+    return describe_client(context.connection, context.now) + "\n"
+
+
+@_CLIENT.define("KILL <ip:port>", "Kill the connection made from <ip:port>.", flags=_ADMIN)
+def kill_one(context: NodeContext, address: bytes) -> Reply:
+    if not _kill(context, partial(_has_address, 0, address)):
+        raise CommandError("No such client")
+    return OK
+
+
+@_CLIENT.define(
+    "KILL <option> <value> [<option> <value> [...]]",
+    "Kill connections. Options are ADDR, LADDR, ID, TYPE, USER and SKIPME (yes|no).",
+    flags=_ADMIN,
+    wrong_length=UNKNOWN,
+)
+def kill(context: NodeContext, *options: bytes) -> Reply:
+    tests: list[Callable[[Connection], bool]] = []
+    skips_itself = True
+    if len(options) % 2:
+        raise CommandError("syntax error")
+    for name, value in zip(options[::2], options[1::2], strict=True):
+        match name.upper():
             case b"ID":
-                return self._connection.id
-            case b"INFO":
-                return describe_client(self._connection, self._now) + "\n"
-            case b"LIST":
-                return "".join(
-                    describe_client(each, self._now) + "\n" for each in self._listed(arguments)
-                )
-            case b"KILL" if len(arguments) == 1:
-                if not self._kill(partial(_has_address, 0, arguments[0])):
-                    raise CommandError("No such client")
-                return OK
-            case b"KILL" if arguments:
-                return self._kill_by(arguments)
-            case b"UNPAUSE":
-                return OK
-            case b"HELP":
-                return help_on("CLIENT", _HELP)
-            case b"NO-EVICT" | b"NO-TOUCH":
-                if arguments[0].upper() not in {b"ON", b"OFF"}:
-                    raise CommandError("syntax error")
-                return OK
-            case _:
-                return _set(self._connection.state, subcommand, words)
-
-    def _listed(self, options: Arguments) -> Iterator[Connection]:
-        """Yields the clients that `CLIENT LIST` shows."""
-        match [option.upper() for option in options[:1]]:
-            case []:
-                yield from self._clients.values()
-            case [b"TYPE"] if len(options) == 2:
-                if _type(options[1]) == b"normal":
-                    yield from self._clients.values()
-            case [b"ID"] if len(options) > 1:
-                for number in dict.fromkeys(map(_id, options[1:])):
-                    client = self._clients.get(number)
-                    if client is not None:
-                        yield client
+                tests.append(partial(_has_id, _id(value)))
+            case b"ADDR" | b"LADDR" as side:
+                tests.append(partial(_has_address, int(side == b"LADDR"), value))
+            case b"TYPE" if _type(value) == b"normal":
+                pass
+            case b"TYPE":
+                return 0
+            case b"USER" if value in context.node.logins.known.users.by_name:
+                tests.append(partial(_has_user, value))
+            case b"USER":
+                raise CommandError(f"No such user '{printable(value)}'")
+            case b"SKIPME" if value.upper() in {b"YES", b"NO"}:
+                skips_itself = value.upper() == b"YES"
             case _:
                 raise CommandError("syntax error")
+    if skips_itself:
+        tests.append(lambda other: other is not context.connection)
+    return _kill(context, lambda other: all(test(other) for test in tests))
 
-    def _kill_by(self, options: Arguments) -> int:
-        """Ends the connections that all options describe; returns how many."""
-        tests: list[Callable[[Connection], bool]] = []
-        skips_itself = True
-        if len(options) % 2:
+
+@_CLIENT.define(
+    "LIST [TYPE <type> | ID <id> [<id> ...]]",
+    "Return information about client connections.",
+    flags=_ADMIN,
+)
+def list_(context: NodeContext, *options: bytes) -> Reply:
+    connections = context.gateway.connections
+    listed: Iterable[Connection]
+    match options:
+        case []:
+            listed = connections.values()
+        case [option, type_] if option.upper() == b"TYPE":
+            listed = connections.values() if _type(type_) == b"normal" else ()
+        case [option, *ids] if ids and option.upper() == b"ID":
+            numbers = dict.fromkeys(map(_id, ids))
+            listed = [connections[number] for number in numbers if number in connections]
+        case _:
             raise CommandError("syntax error")
-        for name, value in zip(options[::2], options[1::2], strict=True):
-            match name.upper():
-                case b"ID":
-                    tests.append(partial(_has_id, _id(value)))
-                case b"ADDR" | b"LADDR" as side:
-                    tests.append(partial(_has_address, int(side == b"LADDR"), value))
-                case b"TYPE" if _type(value) == b"normal":
-                    pass
-                case b"TYPE":
-                    return 0
-                case b"USER" if value in self._users.by_name:
-                    tests.append(partial(_has_user, value))
-                case b"USER":
-                    raise CommandError(f"No such user '{printable(value)}'")
-                case b"SKIPME" if value.upper() in {b"YES", b"NO"}:
-                    skips_itself = value.upper() == b"YES"
-                case _:
-                    raise CommandError("syntax error")
-        if skips_itself:
-            tests.append(lambda client: client is not self._connection)
-        return self._kill(lambda client: all(test(client) for test in tests))
-
-    def _kill(self, is_meant: Callable[[Connection], bool]) -> int:
-        self.killed = [client.id for client in self._clients.values() if is_meant(client)]
-        return len(self.killed)
+    return "".join(describe_client(each, context.now) + "\n" for each in listed)
 
 
-def _has_user(name: bytes, client: Connection) -> bool:
-    return client.state.user_name == name
+@_CLIENT.define(
+    "REPLY (ON|OFF|SKIP)",
+    "Control the replies sent to the current connection.",
+    Trait.NOT_IN_TRANSACTION,
+)
+def reply(context: NodeContext, mode: bytes) -> Reply:
+    state = context.state
+    match mode.upper():
+        case b"ON":
+            state.muted_requests = 0
+        case b"OFF":
+            state.muted_requests = ALL_REQUESTS
+        case b"SKIP" if state.muted_requests != ALL_REQUESTS:
+            state.muted_requests = 2  # this one and the next
+        case b"SKIP":
+            pass
+        case _:
+            raise CommandError("syntax error")
+    return OK
 
 
-def _has_id(number: int, client: Connection) -> bool:
-    return client.id == number
+@_CLIENT.define("SETINFO <option> <value>", "Set lib-name or lib-ver of the current connection.")
+def setinfo(context: NodeContext, option: bytes, value: bytes) -> Reply:
+    match option.upper():
+        case b"LIB-NAME":
+            context.state.library = printable_name(value, printable(option))
+        case b"LIB-VER":
+            context.state.library_version = printable_name(value, printable(option))
+        case _:
+            raise CommandError(f"Unrecognized option '{printable(option)}'")
+    return OK
 
 
-def _has_address(side: int, address: bytes, client: Connection) -> bool:
-    return client.addresses[side].encode() == address
+@_CLIENT.define("SETNAME <name>", "Assign the name <name> to the current connection.")
+def setname(context: NodeContext, name: bytes) -> Reply:
+    context.state.name = connection_name(name)
+    return OK
+
+
+@_CLIENT.define("NO-TOUCH (ON|OFF)", "Do nothing: uses of keys are not counted.", is_listed=False)
+@_CLIENT.define("NO-EVICT (ON|OFF)", "Do nothing.", flags=_ADMIN, is_listed=False)
+def ignored_switch(_: NodeContext, mode: bytes) -> Reply:
+    if mode.upper() not in {b"ON", b"OFF"}:
+        raise CommandError("syntax error")
+    return OK
+
+
+@_CLIENT.define("UNPAUSE", "Do nothing: clients are never paused.", flags=_ADMIN, is_listed=False)
+def unpause(_: NodeContext) -> Reply:
+    return OK
+
+
+_CLIENT.define_help(wrong_length="")
+
+
+def _kill(context: NodeContext, is_meant: Callable[[Connection], bool]) -> int:
+    """Ends the connections that are meant, the caller's own after its reply; returns how many."""
+    killed = [each for each in context.gateway.connections.values() if is_meant(each)]
+    for connection in killed:
+        if connection is context.connection:
+            context.close()
+        else:
+            context.gateway.killed.append(connection.id)
+    return len(killed)
+
+
+def _has_user(name: bytes, connection: Connection) -> bool:
+    return connection.state.user_name == name
+
+
+def _has_id(number: int, connection: Connection) -> bool:
+    return connection.id == number
+
+
+def _has_address(side: int, address: bytes, connection: Connection) -> bool:
+    return connection.addresses[side].encode() == address
 
 
 def _type(word: bytes) -> bytes:
@@ -171,39 +198,3 @@ def _id(word: bytes) -> int:
     if not word.isdigit() or len(word) > 19 or not int(word):
         raise CommandError("client-id should be greater than 0")
     return int(word)
-
-
-def _set(state: ConnectionState, subcommand: bytes, arguments: Arguments) -> Reply:
-    """Executes what concerns only the state of the connection."""
-    match subcommand, arguments[2:]:
-        case b"GETNAME", _:
-            return state.name or None
-        case b"SETNAME", [name]:
-            state.name = connection_name(name)
-        case b"SETINFO", [attribute, value]:
-            match attribute.upper():
-                case b"LIB-NAME":
-                    state.library = printable_name(value, printable(attribute))
-                case b"LIB-VER":
-                    state.library_version = printable_name(value, printable(attribute))
-                case _:
-                    raise CommandError(f"Unrecognized option '{printable(attribute)}'")
-        case b"REPLY", [mode]:
-            _set_replies(mode, state)
-        case _:
-            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try CLIENT HELP.")
-    return OK
-
-
-def _set_replies(mode: bytes, state: ConnectionState) -> None:
-    match mode.upper():
-        case b"ON":
-            state.muted_requests = 0
-        case b"OFF":
-            state.muted_requests = ALL_REQUESTS
-        case b"SKIP" if state.muted_requests != ALL_REQUESTS:
-            state.muted_requests = 2  # this one and the next
-        case b"SKIP":
-            pass
-        case _:
-            raise CommandError("syntax error")

@@ -1,76 +1,84 @@
-"""What `COMMAND` answers: the commands of this server as their definitions describe them."""
+"""`COMMAND`: the commands of this node as their definitions describe them."""
 
 import functools
 
-from quorate.kv.errors import CommandError
 from quorate.kv.table.arguments import Argument
-from quorate.kv.table.definition import Command
-from quorate.kv.table.help import help_on
-from quorate.node.connections.requests import printable
-from quorate.node.parsing.parser import Arguments, commands_at
+from quorate.kv.table.definition import Definition
+from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.node.commands.context import NodeContext
+from quorate.node.connections.requests import Immediate
+from quorate.node.parsing.definition import (
+    CommandResult,
+    NodeFamily,
+)
+from quorate.node.parsing.table import CommandTable
 from quorate.protocol.replies import Reply, SimpleString
 from quorate.wire.resp_reply import (
     RespVersion,
     encode_array,
-    encode_integer,
     encode_null,
     encode_reply,
 )
 
-_HELP = {
-    "(no subcommand)": "Return details about all commands.",
-    "COUNT": "Return the number of commands.",
-    "DOCS [<command> ...]": "Return documentation on commands.",
-    "INFO [<command> ...]": "Return details about commands.",
-}
+INTROSPECTION = NodeFamily("server", "The commands themselves")
+_COMMAND = Subcommands[Immediate]("COMMAND", "connection")
 
 
-def describe_commands(arguments: Arguments, level: int, protocol: RespVersion) -> bytes:
-    """Returns the encoded reply to a `COMMAND ...`.
+@INTROSPECTION.command(
+    "COMMAND [subcommand ...]",
+    "loading stale @connection",
+    "Describes the commands.",
+    subcommands=_COMMAND,
+)
+def command_(context: NodeContext, *arguments: bytes) -> CommandResult:
+    return _COMMAND.execute(context, arguments)
 
-    Args:
-        arguments: the call.
-        level: of the cluster.
-        protocol: of the reply.
-    """
-    match [word.upper() for word in arguments[1:]]:
-        case [] | [b"INFO"]:
-            return encode_array(list(_descriptions(level).values()))
-        case [b"COUNT"]:
-            return encode_integer(len(_descriptions(level)))
-        case [b"COUNT", *_]:
-            raise CommandError("wrong number of arguments for 'command|count' command")
-        case [b"INFO", *names]:
-            null = encode_null(protocol)
-            return encode_array([_descriptions(level).get(name, null) for name in names])
-        case [b"HELP"]:
-            return encode_reply(help_on("COMMAND", _HELP), protocol)
-        case [b"DOCS"]:
-            return _all_docs(level, protocol)
-        case [b"DOCS", *names]:
-            known = [name for name in names if name in _descriptions(level)]
-            return encode_reply(_docs(known, level), protocol)
-        case _:
-            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try COMMAND HELP.")
+
+@_COMMAND.define("", "Return details about all commands.")
+def all_commands(context: NodeContext) -> Immediate:
+    return Immediate(encode_array([*_descriptions(context.parser.table, context.level).values()]))
+
+
+@_COMMAND.define("COUNT", "Return the number of commands.")
+def count(context: NodeContext) -> Reply:
+    return len(context.parser.commands)
+
+
+@_COMMAND.define("DOCS [<command> ...]", "Return documentation on commands.")
+def docs(context: NodeContext, *names: bytes) -> "Reply | Immediate":
+    parser = context.parser
+    if not names:
+        return Immediate(_all_docs(parser.table, parser.level, context.state.protocol))
+    found = [parser.commands.get(name.upper()) for name in names]
+    return {command.name: _doc(command) for command in found if command is not None}
+
+
+@_COMMAND.define("INFO [<command> ...]", "Return details about commands.")
+def info(context: NodeContext, *names: bytes) -> Immediate:
+    descriptions = _descriptions(context.parser.table, context.level)
+    null = encode_null(context.state.protocol)
+    found = [descriptions.get(name.upper(), null) for name in names or descriptions]
+    return Immediate(encode_array(found))
+
+
+_COMMAND.define_help(wrong_length=UNKNOWN)
 
 
 # Encoded once, because a client can request all of them with a few bytes.
 
 
 @functools.cache
-def _descriptions(level: int) -> dict[bytes, bytes]:
+def _descriptions(table: CommandTable, level: int) -> dict[bytes, bytes]:
     """Returns the descriptions by name. They are the same in both versions of the protocol."""
-    return {
-        name: encode_reply(_description(command), 2) for name, command in commands_at(level).items()
-    }
+    return {name: encode_reply(_description(each), 2) for name, each in table.at(level).items()}
 
 
 @functools.cache
-def _all_docs(level: int, protocol: RespVersion) -> bytes:
-    return encode_reply(_docs(list(_descriptions(level)), level), protocol)
+def _all_docs(table: CommandTable, level: int, protocol: RespVersion) -> bytes:
+    return encode_reply({each.name: _doc(each) for each in table.at(level).values()}, protocol)
 
 
-def _description(command: Command) -> Reply:
+def _description(command: Definition) -> Reply:
     syntax, flags = command.syntax, command.flags
     return [
         command.name.encode(),
@@ -84,16 +92,11 @@ def _description(command: Command) -> Reply:
     ]
 
 
-def _docs(names: list[bytes], level: int) -> Reply:
-    docs: dict[str, Reply] = {}
-    commands = commands_at(level)
-    for name in names:
-        command = commands[name]
-        doc: dict[str, Reply] = {"summary": command.summary, "group": command.group}
-        if command.syntax.arguments:
-            doc["arguments"] = [_argument(argument) for argument in command.syntax.arguments]
-        docs[command.name] = doc
-    return docs
+def _doc(command: Definition) -> Reply:
+    doc: dict[str, Reply] = {"summary": command.summary, "group": command.group}
+    if command.syntax.arguments:
+        doc["arguments"] = [_argument(argument) for argument in command.syntax.arguments]
+    return doc
 
 
 def _argument(argument: Argument) -> Reply:

@@ -1,33 +1,40 @@
-"""`DEBUG`, for tests. Both subcommands block the node.
-
-`SLEEP` makes a server that does not answer; the driver sleeps. `STATE` tells a checksum of this
-node's data, with or without a majority.
-"""
+"""`DEBUG`, for tests. Both subcommands block the node."""
 
 from quorate.kv.errors import CommandError
-from quorate.kv.query import Query
-from quorate.protocol.replies import Reply
-from quorate.replica.replicated_state import ReplicatedState
+from quorate.kv.table.subcommands import Subcommands
+from quorate.node.commands.context import NodeContext
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.parsing.definition import (
+    CommandResult,
+    NodeFamily,
+)
+from quorate.protocol.replies import OK, Reply
+
+DEBUGGING = NodeFamily("server", "For tests")
+_DEBUG = Subcommands[Reply](
+    "DEBUG", None, error="DEBUG has two subcommands: SLEEP <seconds>, and STATE"
+)
 
 
-def debug_subcommand(arguments: list[bytes], *, is_enabled: bool) -> bytes:
-    """Returns `SLEEP` or `STATE`.
-
-    Raises:
-        CommandError: the call is wrong, or `DEBUG` is not enabled.
-    """
-    if not is_enabled:
+@DEBUGGING.command(
+    "DEBUG subcommand [argument ...]",
+    "admin noscript",
+    "SLEEP and STATE, for tests.",
+    subcommands=_DEBUG,
+)
+def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
+    if context.node.replica.jobs.is_busy and not context.is_queued:  # `STATE` needs the state
+        return Wait(WaitReason.TURN, context.now + 1)
+    if not context.node.limits.debug_sleep_us:
         raise CommandError(
             "DEBUG command not allowed. For tests, start the node with --enable-debug-command"
         )
-    subcommand = arguments[1].upper()
-    if (subcommand, len(arguments)) not in {(b"SLEEP", 3), (b"STATE", 2)}:
-        raise CommandError("DEBUG has two subcommands: SLEEP <seconds>, and STATE")
-    return subcommand
+    return _DEBUG.execute(context, arguments)
 
 
-def parse_sleep_us(seconds: bytes, longest_us: int) -> int:
-    """Returns how long `DEBUG SLEEP` blocks the node, or raises `CommandError`."""
+@_DEBUG.define("SLEEP <seconds>", "Let the node answer nothing for this time.")
+def sleep(context: NodeContext, seconds: bytes) -> Reply:
+    longest_us, gateway = context.node.limits.debug_sleep_us, context.gateway
     refusal = CommandError(f"DEBUG SLEEP takes 0 to {longest_us / 1e6:g} seconds")
     try:
         sleep_us = float(seconds) * 1e6
@@ -35,9 +42,13 @@ def parse_sleep_us(seconds: bytes, longest_us: int) -> int:
         raise refusal from None
     if not 0 <= sleep_us <= longest_us:
         raise refusal
-    return round(sleep_us)
+    gateway.sleep_us = min(longest_us, gateway.sleep_us + round(sleep_us))
+    return OK
 
 
-def describe_state(state: ReplicatedState[Query, Reply]) -> Reply:
-    """Returns the last applied index and the digest of the data; it does not cover sessions."""
-    return [state.last_applied, state.machine.digest().hex().encode()]
+@_DEBUG.define(
+    "STATE", "Return the last applied index and a checksum of this node's data, without sessions."
+)
+def state(context: NodeContext) -> Reply:
+    replicated = context.node.replica.state
+    return [replicated.last_applied, replicated.machine.digest().hex().encode()]

@@ -2,15 +2,37 @@
 
 from collections.abc import Set as AbstractSet
 
+from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.overview import NodeView
+from quorate.node.parsing.definition import (
+    NodeFamily,
+)
+from quorate.protocol.replies import Reply
 from quorate.protocol.status import NodeStatus, SnapshotProgress, Statistics
+
+INFORMATION = NodeFamily("server", "Information")
 
 REDIS_VERSION = "7.2.0"
 """The release of Redis that the commands follow. Programs use what that release has."""
 _UNABLE = {"role": "slave", "master_link_status": "down"}
 
 
-def describe(
+@INFORMATION.command("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
+def info(context: NodeContext, *sections: bytes) -> Reply:
+    node = context.node
+    if node.info_reply is None or node.info_reply[0] != sections:
+        text = _describe(
+            context.view(),
+            node.statistics,
+            uptime_s=(context.now - node.level.started_at) // 1_000_000,
+            memory=node.overview.info.measure_memory(),
+            only={section.decode(errors="replace").lower() for section in sections},
+        )
+        node.info_reply = sections, text
+    return node.info_reply[1]
+
+
+def _describe(
     view: NodeView, statistics: Statistics, *, uptime_s: int, memory: int, only: AbstractSet[str]
 ) -> str:
     """Returns the reply.

@@ -7,70 +7,90 @@ the leader, or no master, after which the client asks the next sentinel.
 """
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.help import help_on
-from quorate.node.connections.requests import printable
+from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.overview import Overview
-from quorate.node.parsing.parser import Arguments
+from quorate.node.parsing.definition import (
+    NodeFamily,
+)
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import NULL_ARRAY, Reply
+
+SENTINELS = NodeFamily("server", "Sentinel")
+_SENTINEL = Subcommands[Reply]("SENTINEL", None)
 
 SERVICE = b"mymaster"
 """The name that the documentation of Redis uses, and most configurations."""
 
 
-_HELP = {
-    "GET-MASTER-ADDR-BY-NAME <name>": "Return the address of the master mymaster.",
-    "MASTER <name>": "Return the master: this node, if it can serve.",
-    "MASTERS": "The same in a list.",
-    "REPLICAS <name>": "Return an empty list, since every node is a master.",
-    "SENTINELS <name>": "Return the other nodes.",
-}
+@SENTINELS.command(
+    "SENTINEL subcommand [argument ...]",
+    "admin loading stale",
+    "Names this node as the master.",
+    subcommands=_SENTINEL,
+)
+def sentinel(context: NodeContext, *arguments: bytes) -> Reply:
+    return _SENTINEL.execute(context, arguments)
 
 
-def sentinel(words: Arguments, overview: Overview) -> Reply:
-    """Executes a `SENTINEL` command."""
-    subcommand, arguments = words[1].upper(), words[2:]
-    if subcommand == b"HELP":
-        return help_on("SENTINEL", _HELP)
-    master = overview.master_address
-    if subcommand == b"MASTERS" and not arguments:
-        return [] if master is None else [_master(master, overview)]
-    if subcommand not in {
-        b"GET-MASTER-ADDR-BY-NAME",
-        b"MASTER",
-        b"REPLICAS",
-        b"SENTINELS",
-        b"SLAVES",
-    }:
-        raise CommandError(f"unknown subcommand '{printable(words[1])}'. Try SENTINEL HELP.")
-    if len(arguments) != 1:
-        name = subcommand.decode().lower()
-        raise CommandError(f"wrong number of arguments for 'sentinel|{name}' command")
-    is_known = arguments[0] == SERVICE
-    if subcommand == b"GET-MASTER-ADDR-BY-NAME":
-        return [*_address(master)] if is_known and master is not None else NULL_ARRAY
-    if not is_known:
-        raise CommandError("No such master with that name")
-    if subcommand == b"MASTER":
-        if master is None:
-            raise CommandError("No such master with that name")
-        return _master(master, overview)
-    if subcommand == b"SENTINELS":
-        return [
-            _server(address, "sentinel")
-            for address in overview.servers[1:]
-            if isinstance(address, str) and address != overview.info.client_address
-        ]
-    return []  # no node is less than a master
+@_SENTINEL.define("GET-MASTER-ADDR-BY-NAME <name>", "Return the address of the master mymaster.")
+def master_address(context: NodeContext, name: bytes) -> Reply:
+    address = context.node.overview.master_address
+    return [*_address(address)] if name == SERVICE and address is not None else NULL_ARRAY
 
 
-def role(overview: Overview, commit_index: int) -> Reply:
-    """Executes `ROLE`. A node that cannot serve is a replica without a link to its master."""
+@_SENTINEL.define("MASTER <name>", "Return the master: this node, if it can serve.")
+def master(context: NodeContext, name: bytes) -> Reply:
+    address = context.node.overview.master_address
+    if name != SERVICE or address is None:
+        raise _no_such_master()
+    return _master(address, context.node.overview)
+
+
+@_SENTINEL.define("MASTERS", "The same in a list.", wrong_length=UNKNOWN)
+def masters(context: NodeContext) -> Reply:
+    address = context.node.overview.master_address
+    return [] if address is None else [_master(address, context.node.overview)]
+
+
+@_SENTINEL.define("SLAVES <name>", "An older name of REPLICAS.", is_listed=False)
+@_SENTINEL.define("REPLICAS <name>", "Return an empty list, since every node is a master.")
+def replicas(_: NodeContext, name: bytes) -> Reply:
+    if name != SERVICE:
+        raise _no_such_master()
+    return []
+
+
+@_SENTINEL.define("SENTINELS <name>", "Return the other nodes.")
+def sentinels(context: NodeContext, name: bytes) -> Reply:
+    if name != SERVICE:
+        raise _no_such_master()
+    overview = context.node.overview
+    return [
+        _server(address, "sentinel")
+        for address in overview.servers[1:]
+        if isinstance(address, str) and address != overview.info.client_address
+    ]
+
+
+_SENTINEL.define_help(wrong_length="")
+
+
+@SENTINELS.command(
+    "ROLE", "noscript loading stale fast @admin @dangerous", "Every node takes writes: master."
+)
+def role(context: NodeContext) -> Reply:
+    """A node that cannot serve is a replica without a link to its master."""
+    overview = context.node.overview
     if not overview.serving.obstacle:
-        return [b"master", commit_index, []]
-    master = overview.master_address
-    host, port = ("?", 0) if master is None else parse_address(master)
+        return [b"master", context.node.replica.raft.commit_index, []]
+    address = overview.master_address
+    host, port = ("?", 0) if address is None else parse_address(address)
     return [b"slave", host, port, b"connect", -1]
+
+
+def _no_such_master() -> CommandError:
+    return CommandError("No such master with that name")
 
 
 def _address(text: str) -> tuple[str, str]:

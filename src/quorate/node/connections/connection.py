@@ -14,7 +14,7 @@ Anything but a reply reaches the client by `Connection.push`.
 from collections import deque
 from typing import Final
 
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Definition
 from quorate.node.connections.error_counts import ErrorCounts
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.request_sizes import ANSWER_BYTES
@@ -97,11 +97,11 @@ class ReplySlot:
         self.requests = 1
         self.read: Read | None = None
         self.reply: bytes | None = None
-        self.command: Command | None = None
-        self.other_commands: list[Command] | None = None
+        self.command: Definition | None = None
+        self.other_commands: list[Definition] | None = None
         self.arguments: KeptArguments | None = None
 
-    def measure(self, command: Command, arguments: list[bytes], size: int) -> None:
+    def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
         """Notes the call that the newest request is, and how much memory that takes up."""
         if self.command is None:
             self.command = command
@@ -160,7 +160,7 @@ class Connection:
         active_at: when it last sent something.
         answered_at: when a write of it was last answered while long commands kept the node busy.
         served_at: when a write of it last succeeded while they did.
-        command: the name of its last command.
+        command: its last command; None before the first.
         state: what earlier commands have set for later ones.
         parser: of the client's bytes.
         unread: parsed requests that are not handled yet. Their timeouts have not begun.
@@ -235,7 +235,7 @@ class Connection:
         self.opened_at = self.active_at = now
         self.answered_at = 0
         self.served_at: int | None = None
-        self.command = ""
+        self.command: Definition | None = None
         self.state = ConnectionState()
         self.parser = RequestParser(limits.request)
         self.unread: deque[list[bytes]] = deque()
@@ -472,7 +472,9 @@ class Connection:
         self.pending_bytes += ANSWER_BYTES
         self._memory.pending_bytes += ANSWER_BYTES
 
-    def measure_answer(self, command: Command, arguments: list[bytes], size: int, now: int) -> None:
+    def measure_answer(
+        self, command: Definition, arguments: list[bytes], size: int, now: int
+    ) -> None:
         """Has a call measured that this node has executed alone, until the end of the turn."""
         slot = ReplySlot(self, Immediate, 0, now, 0)
         slot.measure(command, arguments, size)

@@ -24,7 +24,7 @@ def describe_client(client: Connection, now: int) -> str:
         "watch": len(transactions.watched),
         "qbuf": client.parser.kept_bytes,
         "omem": client.output_bytes,
-        "cmd": client.command,
+        "cmd": "" if client.command is None else client.command.name,
         "user": state.user_name.decode(errors="replace"),
         "resp": state.protocol,
         "lib-name": state.library.decode(),

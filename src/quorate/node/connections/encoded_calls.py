@@ -1,6 +1,6 @@
 """Writes for the log that are encoded part by part: transactions, and very many arguments.
 
-The bytes are those of `kv.requests.encode_request`. Calls are encoded as they arrive, so a long
+The bytes are those of `entries.encode_request`. Calls are encoded as they arrive, so a long
 transaction takes little memory meanwhile, and little time at its end.
 """
 
@@ -8,21 +8,17 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
 from quorate.kv.query import Query
-from quorate.kv.table.definition import Command
 from quorate.kv.transactions import TRANSACTED
+from quorate.node.connections.reply_estimates import (
+    MAX_MEASURED_KEYS,
+    answered_keys,
+    estimate_of_keys,
+)
 from quorate.node.connections.request_sizes import PART_ARGUMENTS
-from quorate.node.connections.requests import Write, cost_keys_of
+from quorate.node.connections.requests import Write
 from quorate.slices import in_parts
-
-MOVING_WRITES: Final = frozenset({"lmove", "rpoplpush"})
-READING_WRITES: Final = frozenset({"georadius", "georadiusbymember", "sort"})
-"""Both answer with members of their first key. Unlike pops, they can do so again and again."""
-
-MAX_MEASURED_KEYS: Final = 10_000
-"""Further keys are left out of the estimate of a reply. Few such requests are pending at a time."""
 
 _MAX_COST_KEYS: Final = 256
 """This many calls that may take long are a slow write anyway."""
@@ -64,10 +60,10 @@ class EncodedCalls:
             _append_words(self._encoded, arguments)
         command = TRANSACTED[arguments[0]]
         if len(self._cost_keys) < _MAX_COST_KEYS:
-            self._cost_keys += cost_keys_of(command, arguments)
+            self._cost_keys += command.cost_keys(arguments)
         answered = self._answered.setdefault(database, [])
         if self._answered_count < MAX_MEASURED_KEYS:
-            for key in _answered_keys(command, arguments):
+            for key in answered_keys(command, arguments):
                 answered.append(key)
                 self._answered_count += 1
                 self._answered_bytes += 48 + len(key)
@@ -77,11 +73,13 @@ class EncodedCalls:
         head = encode_request(Transaction(user, watched, []))[:-1]
         command = b"".join([head, _array_header(self.count), self._encoded])
         first = next(iter(self._answered), 0)
-        return Write(command, _length_of(first, self._answered.get(first)), tuple(self._cost_keys))
+        return Write(
+            command, estimate_of_keys(self._answered.get(first, []), first), tuple(self._cost_keys)
+        )
 
-    def lengths_in_other_databases(self) -> list[Query]:
+    def estimates_in_other_databases(self) -> list[Query]:
         """Returns what `Write.returned` is for the first database."""
-        queries = [_length_of(database, keys) for database, keys in self._answered.items()]
+        queries = [estimate_of_keys(keys, database) for database, keys in self._answered.items()]
         return [query for query in queries[1:] if query is not None]
 
 
@@ -106,28 +104,3 @@ def _array_header(length: int) -> bytes:
     if length < 2**16:
         return b"\xdc" + length.to_bytes(2, "big")
     return b"\xdd" + length.to_bytes(4, "big")
-
-
-def length_of_reply(calls: list[tuple[int, list[bytes]]]) -> Query | None:
-    """Returns a query for about how many bytes of values calls on one database will answer with."""
-    keys: list[bytes] = []
-    for _, arguments in calls:
-        if len(keys) < MAX_MEASURED_KEYS:
-            keys += _answered_keys(TRANSACTED[arguments[0]], arguments)
-    return _length_of(calls[0][0], keys) if keys else None
-
-
-def _length_of(database: int, keys: list[bytes] | None) -> Query | None:
-    return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *keys], database) if keys else None
-
-
-def _answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
-    """Returns the keys of which a call may answer with long values or many members."""
-    if command.name in MOVING_WRITES or command.name in READING_WRITES:
-        return [arguments[1]]
-    if command.is_write:
-        key = command.returned_key(arguments)
-        return [] if key is None else [key]
-    if command.counts_own_work and not command.may_take_long:
-        return []
-    return [key for key, _ in command.used_keys(arguments[:MAX_MEASURED_KEYS])]

@@ -8,14 +8,10 @@ import msgspec
 from quorate.codec.batch import Operation
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.query import Query
-from quorate.kv.scripting.scripts import cost_key
-from quorate.kv.table.definition import Command
 from quorate.protocol.replies import Reply
 
 EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 """For a read that only has to be confirmed. It takes no time and needs no permission."""
-
-_NEVER_ESTIMATED = -1
 
 
 def printable(argument: bytes, longest: int = 128) -> str:
@@ -23,28 +19,10 @@ def printable(argument: bytes, longest: int = 128) -> str:
     return argument[:longest].decode("utf-8", "replace")
 
 
-def cost_keys_of(command: Command, arguments: list[bytes]) -> tuple[int, ...]:
-    """Returns the `WorkMeasured.cost_key` of a call that may take long; else nothing."""
-    if not command.is_scripting:
-        return (command.cost_key,) if command.cost_key else ()
-    if command.name not in {"function", "script"}:
-        return (cost_key(arguments[1], arguments[3:]),)
-    compiles = command.name == "function" or arguments[1].upper() == b"LOAD"
-    return (_NEVER_ESTIMATED,) if compiles else ()
-
-
 class Immediate(msgspec.Struct, frozen=True):
-    """A reply that this node gives alone, without the log.
-
-    Attributes:
-        reply: encoded.
-        closes: whether the connection ends after it.
-        killed: the ids of other connections that end at once.
-    """
+    """An encoded reply that this node gives alone, without the log."""
 
     reply: bytes
-    closes: bool = False
-    killed: tuple[int, ...] = ()
 
 
 def _as_is(result: Reply) -> Reply:

@@ -128,3 +128,7 @@ class AuthState:
         self.login_since: int | None = None
         self.due_login = 0
         self.refusals = 0
+
+    def forget_read_index(self) -> None:
+        """Lets the next request that needs the present users or settings ask for them again."""
+        self.asked_for = self.present_for = 0

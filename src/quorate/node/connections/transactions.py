@@ -13,10 +13,11 @@ from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.query import Query
+from quorate.kv.table.definition import Definition
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.connections.encoded_calls import EncodedCalls
-from quorate.node.connections.requests import Read, Write
-from quorate.protocol.levels import Since
+from quorate.node.connections.requests import Read
+from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string
@@ -24,14 +25,11 @@ from quorate.wire.resp_reply import encode_simple_string
 QUEUED = encode_simple_string("QUEUED")
 WATCHED_BYTES = 300
 """Measured memory of a watched key, without its own bytes."""
-_NOT_SUPPORTED = "transactions are not supported"
-_ABORTED = "Transaction discarded because of previous errors"
+NOT_SUPPORTED = "transactions are not supported"
+ABORTED = "Transaction discarded because of previous errors"
 
 MANY_READ_ARGUMENTS = 1_000
 """A read with more words may take long."""
-
-_NOT_QUEUED = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"QUIT", b"RESET", b"WATCH"})
-"""Commands that are executed even between `MULTI` and `EXEC`."""
 
 
 class Queue:
@@ -44,6 +42,7 @@ class Queue:
         local_bytes: the part of `size` that belongs to `local_calls`.
         failure: why `EXEC` will refuse the transaction; empty if it will not.
         local_calls: position, database and words of the commands that this node executes alone.
+        uses_users: whether one of those logs in or shows users.
         selected: the database of the last `SELECT`; None if there was no change of database.
     """
 
@@ -54,33 +53,23 @@ class Queue:
         self.local_bytes = 0
         self.failure = failure
         self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
+        self.uses_users = False
         self.selected: int | None = None
 
     @property
     def has_local_part(self) -> bool:
-        """Whether this node has something to do after the log (`commands.in_transaction`)."""
+        """Whether this node has something to do after the log (`commands.transactions`)."""
         return bool(self.local_calls) or self.selected is not None
 
     def database_or(self, database: int | None) -> int | None:
         """Returns the database of the next command, given that of the connection."""
         return database if self.selected is None else self.selected
 
-    def lengths_in_other_databases(self) -> list[Query]:
-        """Returns queries for the length of the reply in each database but the first."""
-        return self.calls.lengths_in_other_databases()
-
-    def takes(self, arguments: list[bytes]) -> bool:
-        """Whether a command belongs to the transaction.
-
-        Raises:
-            CommandError: the cluster has no transactions.
-        """
-        if arguments[0].upper() in _NOT_QUEUED:
-            return False
+    def check_supported(self) -> None:
+        """Refuses a command for the transaction if the cluster has no transactions."""
         if not self.is_supported:
-            self.failure = f"{_ABORTED}: {_NOT_SUPPORTED}, and nothing of it was executed"
-            raise CommandError(f"{_NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
-        return True
+            self.failure = f"{ABORTED}: {NOT_SUPPORTED}, and nothing of it was executed"
+            raise CommandError(f"{NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
 
 
 class TransactionState:
@@ -134,12 +123,15 @@ class TransactionState:
         query = Query(INTERNAL.commands[b"WATCH"], arguments, database, user=user)
         return Read(query, note, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
 
-    def add(self, database: int | None, arguments: list[bytes], size: int) -> None:
+    def add(
+        self, database: int | None, command: Definition, arguments: list[bytes], size: int
+    ) -> None:
         """Adds a command that was checked to the open transaction.
 
         Args:
             database: of the connection.
-            arguments: the command and its arguments.
+            command: the command.
+            arguments: its name and arguments.
             size: of the command in memory.
         """
         queue = self.queue
@@ -148,8 +140,9 @@ class TransactionState:
         if arguments[0] not in TRANSACTED:
             queue.local_calls.append((queue.calls.count, database, arguments))
             queue.local_bytes += size
+            queue.uses_users = queue.uses_users or Trait.ABOUT_USERS in command.traits
             arguments = [b"PING"]
-        elif arguments[0] == b"SELECT" and int(arguments[1]) != database:
+        elif command.traits and Trait.SELECTS in command.traits and int(arguments[1]) != database:
             database = queue.selected = int(arguments[1])
         queue.calls.add(database or 0, arguments)
         queue.size += size
@@ -159,29 +152,18 @@ class TransactionState:
         """Lets `EXEC` refuse the open transaction, because one of its commands was refused."""
         assert self.queue is not None
         self.size -= self.queue.size
-        self.queue = Queue(is_supported=True, failure=f"{_ABORTED}.")
+        self.queue = Queue(is_supported=True, failure=f"{ABORTED}.")
 
-    def refuse(self, name: str, error: CommandError) -> CommandError:
-        """Takes in that the command of this name was not admitted; returns the error to answer."""
-        if name == "exec":
+    def refuse(self, command: Definition, error: CommandError) -> CommandError:
+        """Notes that a command was not admitted; returns the error to answer."""
+        if Trait.COMMITS in command.traits:
             self.end()
             return CommandError(f"Transaction discarded because of: {error}", code="EXECABORT")
         if self.queue is not None:
             self.abort()
-        elif name == "watch" and error.code != "NOAUTH":
+        elif Trait.WATCHES in command.traits and error.code != "NOAUTH":
             self.has_lost_watch = True
         return error
-
-    def take_write(self, user: str) -> Write | None:
-        """Ends the transaction, and returns the write that executes it; None if there is none."""
-        queue = self.queue
-        if queue is None or queue.failure or self.has_lost_watch:
-            return None
-        if not queue.calls.count and not self.watched:
-            return None
-        write = queue.calls.write(user, [*self.watched.values()])
-        self.end()
-        return write
 
     def end(self) -> None:
         """Forgets the transaction and the watched keys."""
@@ -193,41 +175,3 @@ class TransactionState:
         self.watched.clear()
         self.size = 0
         self.has_lost_watch = False
-
-    # ------------------------------------------------------------------ other replies
-
-    def answer(self, name: str, level: int) -> Reply:
-        """Executes a command that needs no other server.
-
-        Args:
-            name: of the command, in lower case.
-            level: of the cluster.
-
-        Raises:
-            CommandError: with the words that Redis uses.
-        """
-        match name, self.queue:
-            case "multi", None:
-                self.queue = Queue(is_supported=level >= Since.TRANSACTIONS)
-                return OK
-            case "multi", _:
-                raise CommandError("MULTI calls can not be nested")
-            case "watch", None:
-                raise CommandError(f"{_NOT_SUPPORTED}, nor is WATCH")
-            case "watch", _:
-                raise CommandError("WATCH inside MULTI is not allowed")
-            case "unwatch", _:
-                self.unwatch()
-                return OK
-            case "discard" | "exec", None:
-                raise CommandError(f"{name.upper()} without MULTI")
-            case "discard", _:
-                self.end()
-                return OK
-            case "exec", Queue(failure=failure):
-                if self.has_lost_watch:
-                    failure = failure or f"{_ABORTED}: WATCH had no answer"
-                self.end()
-                return ErrorReply("EXECABORT", failure) if failure else []
-            case _:
-                raise AssertionError(f"{name} has no implementation")

@@ -5,9 +5,7 @@ connections only collect their answered slots, and the driver brings those of a 
 one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
-from typing import Final
-
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.audit import describe_client
 from quorate.node.monitoring.disk_meter import DiskMeter
@@ -15,12 +13,9 @@ from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitoring.monitors import Monitors
 from quorate.node.monitoring.slow_log import SlowLog
-from quorate.node.parsing.parser import COMMANDS
 from quorate.node.refusals import Refusals
+from quorate.node.traits import Trait
 from quorate.raft.ready import LogWrite
-
-_POLLED: Final = frozenset({"quorate.ask", "quorate.metrics", "quorate.status"})
-"""Pages and Prometheus send these all the time; in the slow log they would displace the others."""
 
 
 class Meter:
@@ -44,7 +39,7 @@ class Meter:
         self.monitors = Monitors()
         self.disk = DiskMeter()
         self.leader_changes = 0
-        self._durations: list[Histogram | None] = [None] * len(COMMANDS)  # by `Command.position`
+        self._durations: dict[str, Histogram] = {}  # by the name of the command
         self._led_term = 0
         self._date_offset_us = 0
 
@@ -88,29 +83,25 @@ class Meter:
         if self.events.threshold_ms:
             self.events.note(COMMAND, duration_us=duration_us, date_us=self.date_us(now))
         is_slow = 0 <= self.slow_log.threshold_us <= duration_us
-        if is_slow and slot.arguments is not None and slot.command.name not in _POLLED:
+        if is_slow and slot.arguments is not None and Trait.POLLED not in slot.command.traits:
             self.slow_log.add(
                 slot.arguments, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
             )
 
-    def _histogram(self, command: Command) -> Histogram:
-        histogram = self._durations[command.position]
+    def _histogram(self, command: Definition) -> Histogram:
+        histogram = self._durations.get(command.name)
         if histogram is None:
             histogram = Histogram()
-            self._durations[command.position] = histogram
+            self._durations[command.name] = histogram
         return histogram
 
     def by_command(self) -> dict[str, Histogram]:
         """Returns the durations of the commands that were called, by name in lower case."""
-        return {
-            command.name: histogram
-            for command, histogram in zip(COMMANDS.values(), self._durations, strict=True)
-            if histogram is not None
-        }
+        return {name: self._durations[name] for name in sorted(self._durations, key=str.upper)}
 
     def reset_commands(self) -> None:
         """Counts commands and their errors from 0 again."""
-        self._durations = [None] * len(COMMANDS)
+        self._durations = {}
         self.answers.errors.reset()
         self.refusals.reset()
 

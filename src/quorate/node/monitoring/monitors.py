@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.shown_arguments import shown_arguments
 
@@ -53,7 +53,7 @@ class Monitors:
             connection.drop_pushes()
 
     def show(
-        self, client: Connection, command: Command, arguments: list[bytes], date_us: int
+        self, client: Connection, command: Definition, arguments: list[bytes], date_us: int
     ) -> None:
         """Pushes the line for a call, unless it is one of `@admin`, which Redis hides too."""
         if "admin" in command.permission(arguments)[1]:

@@ -4,24 +4,11 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from quorate.kv.errors import CommandError
-from quorate.kv.table.help import help_on
 from quorate.node.connections.connection import Connection, KeptArguments
-from quorate.node.connections.requests import printable
 from quorate.node.connections.shown_arguments import shown_arguments
-from quorate.protocol.integers import is_integer
-from quorate.protocol.replies import OK, Reply
+from quorate.protocol.replies import Reply
 
 MAX_SLOW_LOG_LENGTH: Final = 1024
-_DEFAULT_COUNT: Final = 10
-_HELP = {
-    "GET [<count>]": (
-        "Return the newest <count> entries (default: 10, -1 means all). Each has an id, a "
-        "timestamp, the time in microseconds, the arguments, the client's address and its name."
-    ),
-    "LEN": "Return the length of the slowlog.",
-    "RESET": "Reset the slowlog.",
-}
 
 
 class _Entry:
@@ -77,31 +64,12 @@ class SlowLog:
         self._entries.appendleft(_Entry(self._added, date_us, duration_us, arguments, client))
         self._added += 1
 
-    def execute(self, arguments: list[bytes]) -> Reply:
-        """Executes `SLOWLOG`."""
-        subcommand = arguments[1].upper()
-        if subcommand == b"GET":
-            return [entry.reply() for entry in islice(self._entries, _count(arguments))]
-        if subcommand not in {b"HELP", b"LEN", b"RESET"}:
-            raise CommandError(f"unknown subcommand '{printable(arguments[1])}'. Try SLOWLOG HELP.")
-        if len(arguments) > 2:
-            name = subcommand.decode().lower()
-            raise CommandError(f"wrong number of arguments for 'slowlog|{name}' command")
-        if subcommand == b"RESET":
-            self._entries.clear()
-            return OK
-        return len(self._entries) if subcommand == b"LEN" else help_on("SLOWLOG", _HELP)
+    def __len__(self) -> int:
+        return len(self._entries)
 
+    def newest(self, count: int | None) -> list[Reply]:
+        """Returns this many entries as `SLOWLOG GET` shows them; all for None."""
+        return [entry.reply() for entry in islice(self._entries, count)]
 
-def _count(arguments: list[bytes]) -> int:
-    """Returns how many entries `SLOWLOG GET` asks for."""
-    if len(arguments) == 2:
-        return _DEFAULT_COUNT
-    if len(arguments) > 3:
-        raise CommandError(
-            f"unknown subcommand or wrong number of arguments for '{printable(arguments[1])}'. "
-            "Try SLOWLOG HELP."
-        )
-    if not is_integer(arguments[2]) or int(arguments[2]) < -1:
-        raise CommandError("count should be greater than or equal to -1")
-    return MAX_SLOW_LOG_LENGTH if arguments[2] == b"-1" else int(arguments[2])
+    def clear(self) -> None:
+        self._entries.clear()

@@ -1,1 +1,1 @@
-"""Turns the arguments of a command into a request, within the limits of this node."""
+"""From the arguments of a call to its definition and its request. Parsing changes nothing."""

@@ -8,17 +8,14 @@ all earlier writes are answered.
 
 from itertools import islice
 
-from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.query import Query, read
+from quorate.kv.table.definition import Returns
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.requests import Read
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.records import PendingRead, PendingWrite
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
-
-_VALUES = (STRINGS.commands[b"GET"], STRINGS.commands[b"MGET"])
-"""The reads that answer with whole values."""
 
 
 class ReadsWithWrites:
@@ -96,7 +93,7 @@ class ReadsWithWrites:
 
     def _longest_reply(self, query: object, connection: Connection) -> int:
         """Returns how large the values can be after the writes that come first."""
-        if not isinstance(query, Query) or query.command not in _VALUES:
+        if not isinstance(query, Query) or query.command.returns is not Returns.VALUES:
             return 0
         keys = query.arguments[1:]
         lengths = [

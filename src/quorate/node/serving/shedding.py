@@ -10,9 +10,11 @@ too if it still sends commands on data after a while. Connections that only watc
 
 from typing import Final
 
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Connection
+from quorate.node.parsing.definition import needs_cluster
 from quorate.node.serving.state import UNCONFIRMED
+from quorate.node.traits import Trait
 from quorate.wire.resp_reply import encode_error
 
 LOADING: Final = encode_error("LOADING", "this node cannot serve now: the command was not executed")
@@ -20,8 +22,6 @@ GRACE_US: Final = 1_000_000
 """A later connection of this age is closed after its next command on data."""
 UNCONFIRMED_GRACE_US: Final = 15_000_000
 """Replaces `GRACE_US` while reads time out: all nodes may be down, and reconnecting is useless."""
-_WATCHING: Final = frozenset({"monitor", "quorate.ask", "quorate.metrics", "quorate.status"})
-"""A connection with one of these as its last command is meant for this very node."""
 
 
 class Shedding:
@@ -60,11 +60,9 @@ class Shedding:
         idle = [each for each in self.leaving.values() if each.is_idle and not _is_sending(each)]
         for connection in idle:
             del self.leaving[connection.id]
-        return [connection for connection in idle if connection.command not in _WATCHING]
+        return [connection for connection in idle if not _observes_node(connection)]
 
-    def note_command(
-        self, connection: Connection, command: Command, now: int, *, is_on_data: bool
-    ) -> bool:
+    def note_command(self, connection: Connection, command: Definition, now: int) -> bool:
         """Handles a command; returns whether it gets `LOADING`, after which its connection ends.
 
         Quorate's own clients begin with one of its own commands. They move on by themselves, and
@@ -72,12 +70,16 @@ class Shedding:
         """
         if command.group == "quorate":
             self._without_loading.add(connection.id)
-        if not is_on_data:
+        if not needs_cluster(command):
             return False
         grace_us = UNCONFIRMED_GRACE_US if self.obstacle == UNCONFIRMED else GRACE_US
         if now >= connection.opened_at + grace_us:
             self.leaving[connection.id] = connection
         return self._uses_loading and connection.id not in self._without_loading
+
+
+def _observes_node(connection: Connection) -> bool:
+    return connection.command is not None and Trait.OBSERVES_NODE in connection.command.traits
 
 
 def _is_sending(connection: Connection) -> bool:

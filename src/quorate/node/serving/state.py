@@ -37,12 +37,10 @@ class ServingState:
             return "removed"
         return UNCONFIRMED if self.is_unconfirmed else ""
 
-    def order_healing(self, arguments: list[bytes]) -> None:
-        """Executes `QUORATE.MEMBER HEAL` with the arguments after it, or raises `CommandError`."""
-        if len(arguments) != 1:
-            raise CommandError("syntax: QUORATE.MEMBER HEAL data-id")
-        if arguments[0] != self._data_id.encode():
-            raise CommandError(f"this node does not have the data '{printable(arguments[0])}'")
+    def order_healing(self, data_id: bytes) -> None:
+        """Executes `QUORATE.MEMBER HEAL`, or raises `CommandError`."""
+        if data_id != self._data_id.encode():
+            raise CommandError(f"this node does not have the data '{printable(data_id)}'")
         if not self.was_removed:  # until then the cluster may need its log and its vote
             raise CommandError(NOT_REMOVED, code="TRYAGAIN")
         self.is_healing_ordered = True

@@ -18,7 +18,7 @@ log = logging.getLogger("quorate")
 
 
 class BackupWorker:
-    """Does the jobs of `node.commands.backup` on one store. It is used on the event loop."""
+    """Does the jobs of `node.backups` on one store. It is used on the event loop."""
 
     def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
         self._jobs = BackupJobs(store)

@@ -14,7 +14,7 @@ from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
 from quorate.client.core.pipelines.sender import Sender, counted
 from quorate.client.core.pipelines.steps import Steps, Words
-from quorate.node.parsing.parser import COMMANDS
+from quorate.node.commands.catalogue import COMMANDS
 
 _SETTINGS = frozenset({"client|setname", "select"})
 _NOT_REPEATED = frozenset(

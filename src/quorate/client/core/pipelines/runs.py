@@ -3,8 +3,9 @@
 import enum
 
 from quorate.client.core.pipelines.steps import Words
-from quorate.node.parsing.batches import fits_batch
-from quorate.node.parsing.parser import COMMANDS
+from quorate.kv.table.definition import Command
+from quorate.node.commands.catalogue import COMMANDS
+from quorate.node.commands.sessions import fits_batch
 
 MAX_RUN_COMMANDS = 512
 MAX_BATCH_SCRIPTS = 8
@@ -26,9 +27,13 @@ class Handling(enum.Enum):
 
 _HANDLING = {
     name: (
-        (Handling.WRITE if command.is_write or command.run is None else Handling.FAST_READ)
+        (
+            Handling.WRITE
+            if command.is_write or not isinstance(command, Command)
+            else Handling.FAST_READ
+        )
         if fits_batch(command)
-        else (Handling.READ if command.run is not None else Handling.ALONE)
+        else (Handling.READ if isinstance(command, Command) else Handling.ALONE)
     )
     for name, command in COMMANDS.items()
 } | {b"PING": Handling.READ, b"ECHO": Handling.READ}

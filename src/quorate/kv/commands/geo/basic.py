@@ -16,7 +16,7 @@ from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.slices import in_parts, pause_point
 
 GEO = Family("geo", "Positions on the earth")
-geo_command = partial(GEO.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(GEO.command, level=5, counts_own_work=True, is_raw=True)
 
 POSITION_STEPS = 30
 """To turn a position from text into a score, or back."""
@@ -46,7 +46,7 @@ def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterato
         yield from map(places.get, part)
 
 
-@geo_command(
+@_command(
     "GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
     "write denyoom",
     "Adds members with positions to a sorted set, or moves them. Answers how many of them are new.",
@@ -69,21 +69,19 @@ def geoadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return zadd(context, key, *pairs)
 
 
-@geo_command(
-    "GEOPOS key [member ...]", "readonly", "Longitude and latitude of each member, or nil."
-)
+@_command("GEOPOS key [member ...]", "readonly", "Longitude and latitude of each member, or nil.")
 def geopos(context: Context, key: bytes, *members: bytes) -> Reply:
     scores = _scores(context, key, members)
     return [NULL_ARRAY if score is None else position_reply(score) for score in scores]
 
 
-@geo_command("GEOHASH key [member ...]", "readonly", "The standard geohash of each member, or nil.")
+@_command("GEOHASH key [member ...]", "readonly", "The standard geohash of each member, or nil.")
 def geohash(context: Context, key: bytes, *members: bytes) -> Reply:
     scores = _scores(context, key, members)
     return [None if score is None else standard_geohash(position_of(score)) for score in scores]
 
 
-@geo_command(
+@_command(
     "GEODIST key member1 member2 [M | KM | FT | MI]",
     "readonly",
     "The distance between two members, by default in metres; nil if one is missing.",

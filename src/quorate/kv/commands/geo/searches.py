@@ -12,7 +12,6 @@ from quorate.kv.commands.geo.basic import (
     POSITION_STEPS,
     POSITIONS_PER_PART,
     distance_reply,
-    geo_command,
     position_reply,
 )
 from quorate.kv.commands.geo.geohash import position_of
@@ -28,11 +27,14 @@ from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family, Returns
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
-_command = partial(geo_command, is_slow=True)
+GEO_SEARCHES = Family("geo", "Searches")
+_command = partial(GEO_SEARCHES.command, level=5, counts_own_work=True, is_raw=True, is_slow=True)
+
 
 _BATCH = 32
 """A cell with more members is divided, so that its parts outside of the area are skipped."""
@@ -232,6 +234,7 @@ def _around_member(
     "write denyoom movablekeys",
     "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a position.",
     keys=partial(_radius_keys, 6),
+    returns=Returns.MEMBERS,
 )
 def georadius(context: Context, *arguments: bytes) -> Reply:
     return _around_position(context, RADIUS_STORE_OPTIONS, *arguments)
@@ -247,6 +250,7 @@ def georadius_ro(context: Context, *arguments: bytes) -> Reply:
     "write denyoom movablekeys",
     "An older form of GEOSEARCH and GEOSEARCHSTORE, for a circle around a member.",
     keys=partial(_radius_keys, 5),
+    returns=Returns.MEMBERS,
 )
 def georadiusbymember(context: Context, *arguments: bytes) -> Reply:
     return _around_member(context, RADIUS_STORE_OPTIONS, *arguments)

@@ -6,11 +6,11 @@ sorted, and steps are counted for whole inputs.
 
 import math
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from quorate.kv.commands.members import check_replacement, order_steps
 from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
-from quorate.kv.commands.sorted_sets.basic import command
 from quorate.kv.commands.sorted_sets.results import (
     BYTES_PER_STEP,
     MEMBER_STEPS,
@@ -26,11 +26,15 @@ from quorate.kv.data.sorted_value import SortedSet, entries_in
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_to_read, keys_to_store, parse_at_least, syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
+
+SORTED_ALGEBRA = Family("sorted-set", "Combinations of sorted sets")
+_command = partial(SORTED_ALGEBRA.command, level=5, counts_own_work=True, is_raw=True)
 
 _READ_STEPS: Final = 2
 _LOOKUP_STEPS: Final = 4
@@ -245,7 +249,7 @@ def _number(score: float) -> float:
     return 0.0 if math.isnan(score) else score
 
 
-@command(
+@_command(
     "ZINTERCARD numkeys key [key ...] [LIMIT limit]",
     "readonly movablekeys",
     "How many members are in all of the sorted sets.",
@@ -255,7 +259,7 @@ def zintercard(context: Context, *arguments: bytes) -> Reply:
     return _Operation(context, "zintercard", arguments, b"LIMIT").count_common()
 
 
-@command(
+@_command(
     f"ZINTER numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
     "readonly movablekeys",
     "The members that are in all of the sorted sets.",
@@ -266,7 +270,7 @@ def zinter(context: Context, *arguments: bytes) -> Reply:
     return operation.answer(operation.intersect)
 
 
-@command(
+@_command(
     f"ZINTERSTORE destination numkeys key [key ...] {_WEIGHTED}",
     "write denyoom movablekeys",
     "Stores the result of `ZINTER` in a key. Answers how many members it has.",
@@ -279,7 +283,7 @@ def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
     return operation.answer(operation.intersect)
 
 
-@command(
+@_command(
     f"ZUNION numkeys key [key ...] {_WEIGHTED} [WITHSCORES]",
     "readonly movablekeys",
     "The members that are in any of the sorted sets.",
@@ -290,7 +294,7 @@ def zunion(context: Context, *arguments: bytes) -> Reply:
     return operation.answer(operation.unite)
 
 
-@command(
+@_command(
     f"ZUNIONSTORE destination numkeys key [key ...] {_WEIGHTED}",
     "write denyoom movablekeys",
     "Stores the result of `ZUNION` in a key. Answers how many members it has.",
@@ -303,7 +307,7 @@ def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
     return operation.answer(operation.unite)
 
 
-@command(
+@_command(
     "ZDIFF numkeys key [key ...] [WITHSCORES]",
     "readonly movablekeys",
     "The members of the first sorted set that are in none of the others.",
@@ -314,7 +318,7 @@ def zdiff(context: Context, *arguments: bytes) -> Reply:
     return operation.answer(operation.subtract)
 
 
-@command(
+@_command(
     "ZDIFFSTORE destination numkeys key [key ...]",
     "write denyoom movablekeys",
     "Stores the result of `ZDIFF` in a key. Answers how many members it has.",

@@ -31,7 +31,7 @@ from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")
-command = partial(SORTED_SETS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(SORTED_SETS.command, level=5, counts_own_work=True, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
 """To add, move or remove one member by its name."""
@@ -48,7 +48,7 @@ _INCR: Final = 32
 _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b"INCR": _INCR}
 
 
-@command(
+@_command(
     "ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
     "write denyoom fast",
     "Adds members to a sorted set, or changes their scores. Answers how many of them are new.",
@@ -144,7 +144,7 @@ def _increment(
     return score
 
 
-@command(
+@_command(
     "ZINCRBY key increment member",
     "write denyoom fast",
     "Adds to the score of a member, which begins at 0. Answers the new score.",
@@ -154,7 +154,7 @@ def zincrby(context: Context, key: bytes, increment: bytes, member: bytes) -> Re
     return zadd(context, key, b"INCR", increment, member)
 
 
-@command(
+@_command(
     "ZREM key member [member ...]",
     "write fast",
     "Removes members of a sorted set, and the key with the last one. Answers how many existed.",
@@ -174,17 +174,17 @@ def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
     return before - len(value)
 
 
-@command("ZCARD key", "readonly fast", "How many members a sorted set has.", keys="-")
+@_command("ZCARD key", "readonly fast", "How many members a sorted set has.", keys="-")
 def zcard(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, SortedSet))
 
 
-@command("ZSCORE key member", "readonly fast", "The score of a member, or nil.")
+@_command("ZSCORE key member", "readonly fast", "The score of a member, or nil.")
 def zscore(context: Context, key: bytes, member: bytes) -> Reply:
     return context.collection(key, SortedSet).get(member)
 
 
-@command(
+@_command(
     "ZMSCORE key member [member ...]",
     "readonly fast",
     "The scores of several members, and nil for missing ones.",
@@ -198,7 +198,7 @@ def zmscore(context: Context, key: bytes, *members: bytes) -> Reply:
     return scores
 
 
-@command(
+@_command(
     "ZRANK key member [WITHSCORE]",
     "readonly fast",
     "The rank of a member, from 0 for the lowest score; or nil.",
@@ -207,7 +207,7 @@ def zrank(context: Context, key: bytes, member: bytes, *options: bytes) -> Reply
     return _rank(context, key, member, options, is_reversed=False)
 
 
-@command(
+@_command(
     "ZREVRANK key member [WITHSCORE]",
     "readonly fast",
     "The rank of a member, from 0 for the highest score; or nil.",
@@ -235,7 +235,7 @@ def _rank(
     return [rank, score] if options else rank
 
 
-@command(
+@_command(
     "ZRANDMEMBER key [count [WITHSCORES]]",
     "readonly",
     "Random members of a sorted set. With a negative count they may repeat.",
@@ -254,7 +254,7 @@ def zrandmember(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return pairs_of(members, value.get)
 
 
-@command(
+@_command(
     "ZSCAN key cursor [MATCH pattern] [COUNT count]",
     "readonly",
     "Some members of a sorted set with their scores, and the cursor for the next call.",

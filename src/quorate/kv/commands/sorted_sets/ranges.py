@@ -1,8 +1,8 @@
 """The commands that read or count a range of a sorted set."""
 
+from functools import partial
 from typing import Final
 
-from quorate.kv.commands.sorted_sets.basic import command
 from quorate.kv.commands.sorted_sets.bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
 from quorate.kv.commands.sorted_sets.results import (
     MEMBER_STEPS,
@@ -15,10 +15,14 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
+
+SORTED_RANGES = Family("sorted-set", "Ranges")
+_command = partial(SORTED_RANGES.command, level=5, counts_own_work=True, is_raw=True)
 
 _BY_RANK: Final = b"BYRANK"
 _BY_SCORE: Final = b"BYSCORE"
@@ -100,7 +104,7 @@ class _Range:
         return reply_of(context, entries, has_scores=self._has_scores)
 
 
-@command(
+@_command(
     "ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
     "write denyoom",
     "Stores a range of a sorted set in a key. Answers how many members it has.",
@@ -111,7 +115,7 @@ def zrangestore(context: Context, destination: bytes, source: bytes, *arguments:
     return store(context, destination, entries)
 
 
-@command(
+@_command(
     "ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
     "readonly",
     "The members of a sorted set between two ranks, scores or members.",
@@ -120,12 +124,12 @@ def zrange(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments).reply(context, key)
 
 
-@command("ZREVRANGE key start stop [WITHSCORES]", "readonly", "`ZRANGE` with `REV`.")
+@_command("ZREVRANGE key start stop [WITHSCORES]", "readonly", "`ZRANGE` with `REV`.")
 def zrevrange(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_RANK, is_reversed=True).reply(context, key)
 
 
-@command(
+@_command(
     "ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]",
     "readonly",
     "`ZRANGE` with `BYSCORE`.",
@@ -134,7 +138,7 @@ def zrangebyscore(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_SCORE).reply(context, key)
 
 
-@command(
+@_command(
     "ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]",
     "readonly",
     "`ZRANGE` with `BYSCORE` and `REV`.",
@@ -143,12 +147,12 @@ def zrevrangebyscore(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_SCORE, is_reversed=True).reply(context, key)
 
 
-@command("ZRANGEBYLEX key min max [LIMIT offset count]", "readonly", "`ZRANGE` with `BYLEX`.")
+@_command("ZRANGEBYLEX key min max [LIMIT offset count]", "readonly", "`ZRANGE` with `BYLEX`.")
 def zrangebylex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_BYTES).reply(context, key)
 
 
-@command(
+@_command(
     "ZREVRANGEBYLEX key max min [LIMIT offset count]",
     "readonly",
     "`ZRANGE` with `BYLEX` and `REV`.",
@@ -157,13 +161,13 @@ def zrevrangebylex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _Range(arguments, _BY_BYTES, is_reversed=True).reply(context, key)
 
 
-@command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
+@_command("ZCOUNT key min max", "readonly fast", "How many members are between two scores.")
 def zcount(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
     start, stop = ScoreBounds(low, high).find(context, context.collection(key, SortedSet))
     return stop - start
 
 
-@command(
+@_command(
     "ZLEXCOUNT key min max",
     "readonly fast",
     "How many members are between two strings, if all scores are equal.",

@@ -1,17 +1,21 @@
 """The commands that remove a range of a sorted set, or pop members at one of its ends."""
 
+from functools import partial
 from typing import Final
 
 from quorate.kv.commands.members import pay_for_changes
-from quorate.kv.commands.sorted_sets.basic import command
 from quorate.kv.commands.sorted_sets.bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
 from quorate.kv.commands.sorted_sets.results import SCORED_STEPS, read_entries, with_scores
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.sorted_value import SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
+
+SORTED_REMOVAL = Family("sorted-set", "Pops and removal of ranges")
+_command = partial(SORTED_REMOVAL.command, level=5, counts_own_work=True, is_raw=True)
 
 _REMOVE_STEPS: Final = 9
 _KEY_STEPS: Final = 5
@@ -38,7 +42,7 @@ def _remove_range(context: Context, key: bytes, bounds: Bounds) -> int:
     return stop - start
 
 
-@command(
+@_command(
     "ZREMRANGEBYRANK key start stop",
     "write",
     "Removes the members between two ranks. Answers how many.",
@@ -47,7 +51,7 @@ def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> 
     return _remove_range(context, key, RankBounds(first, last))
 
 
-@command(
+@_command(
     "ZREMRANGEBYSCORE key min max",
     "write",
     "Removes the members between two scores. Answers how many.",
@@ -56,7 +60,7 @@ def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> R
     return _remove_range(context, key, ScoreBounds(low, high))
 
 
-@command(
+@_command(
     "ZREMRANGEBYLEX key min max",
     "write",
     "Removes the members between two strings, if all scores are equal. Answers how many.",
@@ -90,7 +94,7 @@ def _pop_reply(
     return Shaped(Shape.PAIRS, items) if counts else items
 
 
-@command(
+@_command(
     "ZPOPMIN key [count]",
     "write fast",
     "Removes the members with the lowest scores, and answers them with their scores.",
@@ -100,7 +104,7 @@ def zpopmin(context: Context, key: bytes, *counts: bytes) -> Reply:
     return _pop_reply(context, key, counts, is_lowest=True)
 
 
-@command(
+@_command(
     "ZPOPMAX key [count]",
     "write fast",
     "Removes the members with the highest scores, and answers them with their scores.",
@@ -110,7 +114,7 @@ def zpopmax(context: Context, key: bytes, *counts: bytes) -> Reply:
     return _pop_reply(context, key, counts, is_lowest=False)
 
 
-@command(
+@_command(
     "ZMPOP numkeys key [key ...] <MIN | MAX> [COUNT count]",
     "write movablekeys",
     "Pops from the first sorted set that exists. Answers its key, and members with their scores.",

@@ -10,7 +10,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
-from quorate.kv.table.definition import ALWAYS, Family
+from quorate.kv.table.definition import Family, Returns
 from quorate.kv.table.syntax import Options, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
@@ -117,7 +117,7 @@ def _set(context: Context, key: bytes, value: bytes, deadline_ms: int | None = N
     return OK
 
 
-@STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.")
+@STRINGS.command("GET key", "readonly fast", "The value of a key, or nil.", returns=Returns.VALUES)
 def get(context: Context, key: bytes) -> Reply:
     value = string_in(context, key)
     if value is None:
@@ -132,6 +132,7 @@ def get(context: Context, key: bytes) -> Reply:
     "readonly fast",
     "The values of several keys, all of one instant. A key that does not exist, or holds no "
     "string, gives nil.",
+    returns=Returns.VALUES,
 )
 def mget(context: Context, *keys: bytes) -> Reply:
     return as_reply(context, strings_in(context, keys, is_strict=False))
@@ -160,7 +161,7 @@ def _key_of_set(arguments: list[bytes]) -> UsedKeys:
     "write denyoom",
     "Sets the value of a key: always, or only if it does not exist (NX), exists (XX) or has a "
     "certain value (IFEQ). Answers OK, or nil if it was not set; with GET, the old value.",
-    value_option="GET",
+    returns=Returns.OLD_VALUE_WITH_GET,
     keys=_key_of_set,
 )
 def set_(context: Context, key: bytes, value: bytes) -> Reply:
@@ -323,7 +324,7 @@ def _string_to_answer(context: Context, key: bytes) -> String | None:
     "write denyoom fast",
     "Sets the value of a key. Answers the old one, or nil.",
     level=2,
-    value_option=ALWAYS,
+    returns=Returns.OLD_VALUE,
     keys="rw",
 )
 def getset(context: Context, key: bytes, value: bytes) -> Reply:
@@ -337,7 +338,7 @@ def getset(context: Context, key: bytes, value: bytes) -> Reply:
     "write fast",
     "Removes a key. Answers the value that it had, or nil.",
     level=2,
-    value_option=ALWAYS,
+    returns=Returns.OLD_VALUE,
     keys="rw",
 )
 def getdel(context: Context, key: bytes) -> Reply:
@@ -353,7 +354,7 @@ def getdel(context: Context, key: bytes) -> Reply:
     "write fast",
     "The value of a key, or nil. The options change when it expires.",
     level=2,
-    value_option=ALWAYS,
+    returns=Returns.OLD_VALUE,
     keys="rw",
 )
 def getex(context: Context, key: bytes) -> Reply:

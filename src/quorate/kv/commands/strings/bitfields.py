@@ -5,15 +5,18 @@ from collections.abc import Iterator
 import msgspec
 
 from quorate.kv.commands.strings.basic import lengthened, string_in
-from quorate.kv.commands.strings.bits import BITS, parse_offset
+from quorate.kv.commands.strings.bits import parse_offset
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps
 from quorate.kv.parts import release
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
+
+BITFIELDS = Family("bitmap", "Integers in strings")
 
 _LENGTHS = {b"GET": 3, b"SET": 4, b"INCRBY": 4, b"OVERFLOW": 2}
 _OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")
@@ -145,7 +148,7 @@ def _key_of_bitfield(arguments: list[bytes]) -> UsedKeys:
     return [(arguments[1], READ | WRITE if writes else READ)]
 
 
-@BITS.command(
+@BITFIELDS.command(
     "BITFIELD key [operation ...]",
     "write denyoom",
     "Integers of any width in a string. Each operation is `GET type offset`, `SET type offset "
@@ -175,7 +178,7 @@ def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return replies
 
 
-@BITS.command(
+@BITFIELDS.command(
     "BITFIELD_RO key [operation ...]",
     "readonly fast",
     "The same with `GET` only.",

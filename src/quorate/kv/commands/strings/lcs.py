@@ -8,14 +8,16 @@ for each byte of the other string.
 
 from collections.abc import Iterator
 
-from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps
 from quorate.kv.string_parts import frozen
 from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
+
+SUBSEQUENCES = Family("string", "Common subsequences")
 
 _MAX_CELLS = 128 * 1024 * 1024
 """The product of both lengths is no greater, as in Redis. The rows take a bit for each."""
@@ -90,7 +92,7 @@ def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
         yield i, j, count
 
 
-@STRINGS.command(
+@SUBSEQUENCES.command(
     "LCS key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]",
     "readonly",
     "The longest sequence of bytes that two strings have in common; with LEN its length, with IDX "

@@ -1,0 +1,90 @@
+"""What clients and monitoring ask a node about itself and its cluster."""
+
+import msgspec
+
+from quorate.node.commands.context import NodeContext
+from quorate.node.monitoring.metrics import Sources, describe_metrics
+from quorate.node.parsing.definition import (
+    NodeFamily,
+)
+from quorate.node.traits import Trait
+from quorate.protocol.replies import Reply
+
+DISCOVERY = NodeFamily("quorate", "The node and its cluster", Trait.NOT_IN_TRANSACTION)
+
+
+@DISCOVERY.command(
+    "QUORATE.LEADER", "loading stale", "The leader's client address, if known.", Trait.NO_RULE
+)
+def leader(context: NodeContext) -> Reply:
+    return context.node.overview.leader_address
+
+
+@DISCOVERY.command(
+    "QUORATE.SERVERS", "loading stale", "The members' client addresses.", Trait.NO_RULE
+)
+def servers(context: NodeContext) -> Reply:
+    return context.node.overview.servers
+
+
+@DISCOVERY.command(
+    "QUORATE.CLUSTER", "loading stale", "The cluster's id and its servers.", Trait.NO_RULE, level=6
+)
+def cluster(context: NodeContext) -> Reply:
+    overview = context.node.overview
+    return (overview.info.cluster_id, context.state.user_name, *overview.servers)
+
+
+@DISCOVERY.command(
+    "QUORATE.IDENTITY", "loading stale", "What tells this cluster from any other.", Trait.NO_RULE
+)
+def identity(context: NodeContext) -> Reply:
+    return context.node.overview.identity
+
+
+@DISCOVERY.command(
+    "QUORATE.BUSY",
+    "loading stale",
+    "Whether long commands keep this node busy.",
+    Trait.NO_RULE,
+    level=7,
+)
+def busy(context: NodeContext) -> Reply:
+    replica = context.node.replica
+    is_working = replica.is_working(context.now) or replica.raft.handles_large_entry
+    return int(is_working or bool(context.gateway.long_requests))
+
+
+@DISCOVERY.command(
+    "QUORATE.STATUS",
+    "loading stale @admin @dangerous @quorate",
+    "The state of this node as JSON.",
+    Trait.RELAYED,
+    Trait.POLLED,
+    Trait.OBSERVES_NODE,
+)
+def status(context: NodeContext) -> Reply:
+    return msgspec.json.encode(context.view().status)
+
+
+@DISCOVERY.command(
+    "QUORATE.METRICS",
+    "loading stale @admin @dangerous @quorate",
+    "The metrics of this node, for Prometheus.",
+    Trait.POLLED,
+    Trait.OBSERVES_NODE,
+)
+def metrics(context: NodeContext) -> Reply:
+    node = context.node
+    if node.metrics_reply is None:
+        sources = Sources(
+            context.view(),
+            node.overview.info,
+            node.statistics,
+            node.meter,
+            node.replica.taker,
+            node.replica.state.sessions,
+            node.overview.figures.expired_keys,
+        )
+        node.metrics_reply = describe_metrics(sources)
+    return node.metrics_reply

@@ -1,0 +1,192 @@
+"""What a node command gets beside its arguments: its connection, the node, and the time."""
+
+from collections.abc import Sequence
+
+from quorate.kv.query import Query
+from quorate.kv.table.definition import Command, Definition
+from quorate.node.auth.known_users import KnownUsers
+from quorate.node.auth.logins import Logins
+from quorate.node.authorizer import Authorizer
+from quorate.node.backups import Backups
+from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.cluster.members import Members
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.long_requests import LongRequest
+from quorate.node.connections.requests import Immediate, Read, Write, printable
+from quorate.node.connections.state import ConnectionState
+from quorate.node.limits import NodeLimits
+from quorate.node.monitoring.audit import MAX_AUDITED_WORDS, audit_line
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import NodeView, Overview
+from quorate.node.parsing.definition import CommandResult, NodeCommand
+from quorate.node.parsing.parser import Arguments, Parser
+from quorate.node.requests.slow_writes import SlowWrites
+from quorate.node.traits import Trait
+from quorate.protocol.replies import Reply
+from quorate.protocol.status import Statistics
+from quorate.replica.replica import Replica
+from quorate.wire.resp_reply import encode_reply
+
+
+class NodeParts:
+    """The parts of a node that commands use.
+
+    Attributes:
+        statistics: since the start of the node.
+        logins: logs clients in, and has the users.
+        view: of the node in this turn, once a command has asked for it.
+        info_reply: the sections and the text of the last `INFO` in this turn.
+        metrics_reply: of `QUORATE.METRICS` in this turn.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        overview: Overview,
+        members: Members,
+        level: ClusterLevel,
+        meter: Meter,
+        users: KnownUsers,
+        limits: NodeLimits,
+    ) -> None:
+        self.replica = replica
+        self.overview = overview
+        self.members = members
+        self.level = level
+        self.meter: Meter = meter
+        self.limits = limits
+        self.statistics = Statistics()
+        self.logins = Logins(users, self.statistics.denials)
+        self.view: NodeView | None = None
+        self.info_reply: tuple[tuple[bytes, ...], str] | None = None
+        self.metrics_reply: str | None = None
+
+    def begin_turn(self) -> None:
+        """Drops the descriptions of the node. Each takes much longer than other commands."""
+        if self.view is not None:
+            self.view = self.info_reply = self.metrics_reply = None
+
+
+class GatewayParts:
+    """The parts of the gateway that commands use, and the work that they leave for it.
+
+    Attributes:
+        connections: all of them, by id.
+        long_requests: that are being checked, by connection.
+        killed: the ids of connections to end at once.
+        audit: lines for the node's log.
+        sleep_us: how long the driver has to sleep.
+    """
+
+    def __init__(
+        self,
+        parser: Parser,
+        authorizer: Authorizer,
+        backups: Backups,
+        slow_writes: SlowWrites,
+        connections: dict[int, Connection],
+    ) -> None:
+        self.parser = parser
+        self.authorizer = authorizer
+        self.backups = backups
+        self.slow_writes = slow_writes
+        self.connections = connections
+        self.long_requests: dict[int, LongRequest] = {}
+        self.killed: list[int] = []
+        self.audit: list[str] = []
+        self.sleep_us = 0
+
+
+class NodeContext:
+    """One call of a node command.
+
+    Attributes:
+        connection: where it came from.
+        arguments: its name, in capitals, and its arguments.
+        size: its memory. A command adds what its request keeps besides.
+        now: the present time, in microseconds.
+        is_queued: whether it stood between `MULTI` and `EXEC`. Then it has to answer at once.
+    """
+
+    __slots__ = ("arguments", "connection", "gateway", "is_queued", "node", "now", "size")
+
+    def __init__(
+        self,
+        node: NodeParts,
+        gateway: GatewayParts,
+        connection: Connection,
+        arguments: Arguments,
+        size: int,
+        now: int,
+    ) -> None:
+        self.node = node
+        self.gateway = gateway
+        self.connection = connection
+        self.arguments = arguments
+        self.size = size
+        self.now = now
+        self.is_queued = False
+
+    @property
+    def state(self) -> ConnectionState:
+        return self.connection.state
+
+    @property
+    def parser(self) -> Parser:
+        return self.gateway.parser
+
+    @property
+    def level(self) -> int:
+        """The feature level of the cluster."""
+        return self.gateway.parser.level
+
+    def view(self) -> NodeView:
+        """Describes the node, once in a turn."""
+        view = self.node.view
+        if view is None:
+            view = self.node.view = self.node.overview.view(len(self.gateway.connections))
+        return view
+
+    def audit(self, shown: int = MAX_AUDITED_WORDS, rest: Sequence[str] = ()) -> None:
+        """Writes the call to the node's log: its first words, and `rest` in place of secrets."""
+        words = [printable(word) for word in self.arguments[:shown]]
+        self.gateway.audit.append(audit_line(self.connection, [*words, *rest]))
+
+    def close(self) -> None:
+        """Ends the connection after the reply."""
+        self.connection.unread.clear()
+        self.connection.closing = True
+
+    # ------------------------------------------------------------------ running commands
+
+    def run(self, command: NodeCommand) -> CommandResult:
+        """Executes the call, of which the number of arguments was checked.
+
+        Raises:
+            CommandError: the call is wrong or refused.
+        """
+        arguments = self.arguments
+        result = command.run(self) if command.is_raw else command.run(self, *arguments[1:])
+        if Trait.AUDITED in command.traits_of(arguments):
+            self.audit()
+        return result
+
+    def encode(self, reply: "Reply | Immediate") -> bytes:
+        """Encodes a reply in the protocol that the connection has after the call."""
+        if isinstance(reply, Immediate):
+            return reply.reply
+        return encode_reply(reply, self.connection.state.protocol)
+
+    def inner(self, arguments: Arguments, size: int) -> "NodeContext":
+        """Returns the context of a call inside this one."""
+        return NodeContext(self.node, self.gateway, self.connection, arguments, size, self.now)
+
+    def parse_inner(self, command: Definition, arguments: Arguments, size: int) -> Read | Write:
+        """Returns the request for a command on the data, or one with `Trait.WRITE`."""
+        if isinstance(command, Command):
+            return self.gateway.parser.parse(command, arguments, self.connection.state, size)
+        assert isinstance(command, NodeCommand)
+        command.syntax.check_length(arguments)
+        write = self.inner(arguments, size).run(command)
+        assert isinstance(write, Write)
+        return write

@@ -1,0 +1,197 @@
+"""Sessions of clients, whose commands take effect at most once however often they are sent.
+
+`ONCE` carries one write. `QUORATE.BATCH` carries several commands as one `Submission`, so one entry
+executes them in the order of their numbers. It stops when the session stores too many bytes of
+replies. Whichever copies of a batch reach the log, the executed commands are therefore its first
+ones, and a client with one batch at a time has order.
+
+A command of a batch that this node refuses keeps its number: the log gets empty bytes in its place.
+If an earlier sending was executed, the session answers `MISMATCH` instead. So an error in the reply
+means that no sending of the command is ever executed.
+"""
+
+from typing import Final
+
+from quorate.codec.batch import OpenSession, Submission
+from quorate.kv.acl.users import DEFAULT_ID, User
+from quorate.kv.errors import CommandError
+from quorate.kv.formats.entries import LoggedCommand, encode_request
+from quorate.kv.table.definition import Command, Definition
+from quorate.node.auth.permissions import check_permission
+from quorate.node.commands.context import NodeContext
+from quorate.node.connections.reply_estimates import (
+    MAX_MEASURED_KEYS,
+    answered_keys,
+    estimate_of_keys,
+)
+from quorate.node.connections.request_sizes import longest_argument
+from quorate.node.connections.requests import SessionOperation, Write, printable
+from quorate.node.connections.state import ConnectionState
+from quorate.node.parsing.definition import (
+    Admission,
+    NodeFamily,
+)
+from quorate.node.parsing.parser import Arguments, Parser, parse_number
+from quorate.node.traits import Trait
+from quorate.protocol.levels import Since
+from quorate.wire.resp_reply import encode_error
+
+SESSIONS = NodeFamily("quorate", "Sessions", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
+
+MAX_TOKEN: Final = 2**31 - 1
+MAX_BATCH_COMMANDS: Final = 1024
+
+
+def _owner(state: ConnectionState, token: bytes | None = None) -> int:
+    """Returns `OpenSession.owner` for the user of a connection, and the token of `QUORATE.OPEN`."""
+    user = int(state.user) if state.user else 0
+    if token is None:
+        return -user
+    return -(parse_number(token, "token", least=1, most=MAX_TOKEN) << 32 | user)
+
+
+def _is_write(command: Definition) -> bool:
+    return command.is_write or Trait.WRITE in command.traits
+
+
+# ---------------------------------------------------------------------- single writes
+
+
+@SESSIONS.command(
+    "QUORATE.SESSION", "write", "Opens a session.", Trait.ON_DATA, Trait.SHOWN_IF_VALID
+)
+def open_session(context: NodeContext) -> SessionOperation:
+    return SessionOperation(OpenSession(_owner(context.state)))
+
+
+def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
+    if arguments[2] == arguments[3]:
+        return  # a fence executes nothing, and settles writes from before a permission was lost
+    write = arguments[4:]
+    command = parser.find_checked(write)
+    if write[0] != arguments[0]:  # `once` refuses a call of itself
+        check_permission(user, command, write, parser)
+
+
+@SESSIONS.command(
+    "ONCE session seq acked command [argument ...]",
+    "write",
+    "A write of a session, at most once.",
+    Trait.ON_DATA,
+    Trait.SHOWN_IF_VALID,
+    is_raw=True,
+    admission=Admission(check=_check_once),
+)
+def once(context: NodeContext) -> SessionOperation:
+    parser, state, arguments = context.parser, context.state, context.arguments
+    parser.database(state)
+    session = parse_number(arguments[1], "session", least=1)
+    seq = parse_number(arguments[2], "seq", least=1)
+    acked = parse_number(arguments[3], "acked", least=0)
+    call = arguments[4:]
+    command = parser.find(call)
+    if not _is_write(command):
+        raise CommandError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
+    write = context.parse_inner(command, call, context.size)
+    assert isinstance(write, Write)
+    encoded, returned = write.command, write.returned
+    if seq <= acked and parser.level >= Since.USERS:
+        encoded, returned = b"", None  # never executed, and not checked for permissions
+    return SessionOperation(
+        Submission(session, acked, seq, (encoded,), _owner(state)),
+        returned,
+        state.login is not None and state.login.user == DEFAULT_ID,
+        cost_keys=write.cost_keys,
+    )
+
+
+# ---------------------------------------------------------------------- batches
+
+
+@SESSIONS.command(
+    "QUORATE.OPEN token", "write", "Opens a session for batches.", Trait.SHOWN_IF_VALID, level=6
+)
+def open_batch_session(context: NodeContext, token: bytes) -> SessionOperation:
+    return SessionOperation(OpenSession(_owner(context.state, token)))
+
+
+def fits_batch(command: Definition) -> bool:
+    """Whether a batch may have this command. A slow read would delay all nodes."""
+    return _is_write(command) or (isinstance(command, Command) and "fast" in command.flags)
+
+
+def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Arguments]]:
+    return [(_find_batched(call, parser), call) for call in _calls_of(arguments)]
+
+
+@SESSIONS.command(
+    "QUORATE.BATCH session token seq length command [argument ...]",
+    "write",
+    "Commands of a session, in order and each at most once.",
+    level=6,
+    is_raw=True,
+    admission=Admission(parts=_parts),
+)
+def batch(context: NodeContext) -> SessionOperation:
+    """The batch ends before a slow write that should not share its entry."""
+    parser, state, arguments = context.parser, context.state, context.arguments
+    authorizer, slow_writes = context.gateway.authorizer, context.gateway.slow_writes
+    database = parser.database(state)
+    session = parse_number(arguments[1], "session", least=1)
+    owner = _owner(state, arguments[2])
+    seq = parse_number(arguments[3], "seq", least=1)
+    commands: list[bytes] = []
+    errors: dict[int, bytes] = {}
+    answered: list[bytes] = []  # keys that may give long replies
+    cost_keys: tuple[int, ...] = ()
+    for call in _calls_of(arguments):
+        try:
+            command = _find_batched(call, parser)
+            if not state.is_trusted:
+                authorizer.check(context.connection, command, call, context.now)
+            request = context.parse_inner(command, call, longest_argument(call))
+        except CommandError as error:
+            errors[len(commands)] = encode_error(error.code, error.text)
+            commands.append(b"")
+            continue
+        if isinstance(request, Write):
+            keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
+            if cost_keys and keys and not slow_writes.are_quick(cost_keys + keys):
+                break
+            cost_keys += keys
+            commands.append(request.command)
+            if request.returned is not None and len(answered) < MAX_MEASURED_KEYS:
+                answered += request.returned.arguments[1:MAX_MEASURED_KEYS]
+        else:
+            commands.append(encode_request(LoggedCommand(database, state.user, call)))
+            if len(answered) < MAX_MEASURED_KEYS:
+                answered += answered_keys(request.query.command, call)
+    return SessionOperation(
+        Submission(session, seq - 1, seq, tuple(commands), owner),
+        estimate_of_keys(answered, database),
+        cost_keys=cost_keys,
+        batch_errors=errors,
+    )
+
+
+def _find_batched(call: Arguments, parser: Parser) -> Definition:
+    command = parser.find(call)
+    if not fits_batch(command):
+        raise CommandError(f"QUORATE.BATCH takes writes and fast reads; '{command.name}' is none")
+    command.syntax.check_length(call)
+    return command
+
+
+def _calls_of(arguments: Arguments) -> list[Arguments]:
+    """Splits a batch, in which each command stands behind the number of its words."""
+    calls: list[Arguments] = []
+    begin = 4
+    for _ in range(MAX_BATCH_COMMANDS):
+        end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
+        if end > len(arguments):
+            raise CommandError("QUORATE.BATCH ends in the middle of a command")
+        calls.append(arguments[begin + 1 : end])
+        if end == len(arguments):
+            return calls
+        begin = end
+    raise CommandError(f"QUORATE.BATCH has more than {MAX_BATCH_COMMANDS} commands")

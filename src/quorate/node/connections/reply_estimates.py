@@ -1,0 +1,53 @@
+"""Guesses the size of a reply before it exists, by the `Returns` of its command.
+
+The reply to a write exists as soon as the write is executed, unlike that of a read. So it counts as
+memory from the beginning, and a pipeline of writes with long replies waits for its first ones.
+"""
+
+from typing import Final
+
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.query import Query, read
+from quorate.kv.table.definition import Command, Returns
+from quorate.protocol.replies import Reply
+from quorate.replica.replica import Replica
+
+MAX_MEASURED_KEYS: Final = 10_000
+"""Further keys are left out of an estimate. Few such requests are pending at a time."""
+
+
+def estimate_of_write(command: Command, arguments: list[bytes], database: int) -> Query | None:
+    """Returns a query for the length of the stored data that a write answers with, if it does."""
+    if command.returns is Returns.OTHER:
+        return None
+    if command.returns is Returns.ELEMENT:
+        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", arguments[1]], database)
+    if command.returns is Returns.MEMBERS:
+        return estimate_of_keys([arguments[1]], database)
+    key = command.returned_key(arguments)
+    return None if key is None else read(b"STRLEN", key, database=database)
+
+
+def estimate_of_keys(keys: list[bytes], database: int) -> Query | None:
+    """Returns a query for about how many bytes commands answer with that read these keys."""
+    return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *keys], database) if keys else None
+
+
+def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
+    """Returns the keys of which a call may answer with long values or many members."""
+    if command.returns is Returns.ELEMENT or command.returns is Returns.MEMBERS:
+        return [arguments[1]]
+    if command.is_write:
+        key = command.returned_key(arguments)
+        return [] if key is None else [key]
+    if command.counts_own_work and not command.may_take_long:
+        return []
+    return [key for key, _ in command.used_keys(arguments[:MAX_MEASURED_KEYS])]
+
+
+def estimated_bytes(estimate: Query, replica: Replica[Query, Reply]) -> int:
+    """Runs such a query. While the state is busy the length is not known, and counts as 0."""
+    if replica.jobs.is_busy:
+        return 0
+    length = replica.query(estimate)
+    return length if isinstance(length, int) else 0  # a value of another type
