@@ -57,6 +57,11 @@ _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
+_SETTING_SINCE: Final[dict[type, int]] = {
+    SetMaxMemory: Since.MAX_MEMORY,
+    SetMaxWork: Since.WORK_CEILING,
+    SetComparePeriod: Since.COMPARISON,
+}
 
 
 class KeyValueMachine:
@@ -126,9 +131,9 @@ class KeyValueMachine:
     @property
     def stored_reply_bytes(self) -> int | None:
         """See `LeveledMachine`. The longest reply fits, also after others had to go."""
-        return (
-            None if self._level < Since.FITTED_MEMORY else self._keyspace.max_reply_bytes // 4 * 5
-        )
+        if self._level < Since.FITTED_MEMORY:
+            return None
+        return self._keyspace.max_reply_bytes // 4 * 5
 
     def apply(self, command: bytes) -> bytes:
         """Executes an encoded command and returns its encoded reply. Never raises.
@@ -205,9 +210,7 @@ class KeyValueMachine:
         return encode_reply(reply)
 
     def _change_setting(self, change: ChosenSetting) -> bytes:
-        if self._level < (
-            Since.MAX_MEMORY if isinstance(change, SetMaxMemory) else Since.WORK_CEILING
-        ):
+        if self._level < _SETTING_SINCE[type(change)]:
             return MALFORMED_REPLY
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
         if isinstance(change, SetMaxWork):
@@ -323,7 +326,10 @@ class KeyValueMachine:
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
-        context.max_reply_bytes = caps.max_reply_bytes(context, command)
+        if self._level >= Since.REPLY_LIMIT:
+            context.max_reply_bytes = keyspace.max_reply_bytes
+        else:
+            context.max_reply_bytes = caps.max_reply_bytes(command)
         reply = command.execute_in_entry(context, arguments)
         while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
             del arguments[-_ARGUMENTS_FREED_AT_ONCE:]

@@ -304,8 +304,8 @@ def test_a_recording_counts_each_old_member_that_it_keeps_once(key, count):
     [
         ("RPUSH k *", "LRANGE k 0 -1"),
         ("SADD k *", "SMEMBERS k"),
-        ("HSET k =", "HGETALL k"),
-        ("ZADD k =", "ZRANGE k 0 -1 WITHSCORES"),
+        pytest.param("HSET k =", "HGETALL k", marks=pytest.mark.soak),
+        pytest.param("ZADD k =", "ZRANGE k 0 -1 WITHSCORES", marks=pytest.mark.soak),
     ],
 )
 def test_a_million_arguments_and_a_million_members_are_below_the_ceiling(write, read):

@@ -1,4 +1,4 @@
-"""The refusals of single commands up to level 6. From level 7 on, each function lets all pass."""
+"""The refusals of single commands up to level 6. From level 7 on, each check lets all pass."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -24,10 +24,8 @@ _MAX_LCS_BYTES: Final = 16 * 1024
 _MAX_LCS_CELLS: Final = 16 * 1024 * 1024
 
 
-def max_reply_bytes(context: Context, command: Command) -> int:
+def max_reply_bytes(command: Command) -> int:
     """Returns the limit on the reply to a write that is in no transaction or script."""
-    if context.level >= Since.REPLY_LIMIT:
-        return context.keyspace.max_reply_bytes
     return LARGEST_VALUE_BYTES if command.counts_own_work else MAX_REPLY_BYTES
 
 
