@@ -23,7 +23,7 @@ such a machine is made of, and `quorate.raft` the algorithm alone.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from quorate import compilation  # noqa: F401 - first: chooses how the other modules are loaded
+from quorate import compilation, old_paths  # noqa: F401 - first: they choose how modules are loaded
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle

@@ -14,7 +14,6 @@ import msgspec
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_limits import MIB
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
 
 ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"
@@ -35,7 +34,7 @@ class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
             most 512 MiB.
     """
 
-    max_reply_bytes: int = 1024 * MIB
+    max_reply_bytes: int = 1024 * 1024 * 1024
 
 
 def encode_command(*arguments: bytes | str | int) -> bytes:
@@ -43,9 +42,9 @@ def encode_command(*arguments: bytes | str | int) -> bytes:
     return hiredis.pack_command(arguments)  # type: ignore[no-any-return, arg-type]  # wrong stub
 
 
-def encode_commands(commands: Iterable[tuple[bytes, ...]]) -> bytes:
+def encode_commands(requests: Iterable[tuple[bytes, ...]]) -> bytes:
     """Encodes several commands, each given as its arguments."""
-    return b"".join([encode_command(*command) for command in commands])
+    return b"".join([encode_command(*command) for command in requests])
 
 
 class ReplyParser:
