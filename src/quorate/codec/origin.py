@@ -11,7 +11,9 @@ from typing import Annotated
 
 import msgspec
 
+from quorate.protocol.levels import Since
 from quorate.protocol.predecessor import Name, Predecessor
+from quorate.protocol.replies import Reply
 from quorate.raft.configuration import MAX_MEMBERS, NodeId
 
 MAX_PREDECESSORS = 8
@@ -57,3 +59,12 @@ def new_origin(
 def identity_from(facts: object) -> str:
     """Returns the identity for values that no other cluster has. The result never changes."""
     return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()[:32]
+
+
+def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: bool) -> Reply:
+    """Returns the reply of a node that has data; `wire.cluster_identity` parses it."""
+    is_always_known = (
+        bool(origin.founders) and not origin.predecessors and level >= Since.CLUSTER_IDENTITY
+    )
+    predecessors = tuple((each.cluster_id, each.identity) for each in origin.predecessors)
+    return (cluster_id, origin.identity, int(is_always_known), int(has_leader), predecessors)

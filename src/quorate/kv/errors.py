@@ -1,8 +1,5 @@
 """Errors of commands and of their encodings."""
 
-UNDONE = "Transaction discarded because of: "
-"""Stands before the reason in the error of a transaction that was undone."""
-
 
 class CommandError(Exception):
     """A command is refused, or has failed and changed nothing.

@@ -13,12 +13,12 @@ from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
-from quorate.kv.errors import UNDONE, CommandError, NoRoomError, TooMuchWorkError
+from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
-from quorate.protocol.replies import OK, ErrorReply, Reply
+from quorate.protocol.replies import OK, UNDONE, ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import in_parts, pause_point
 

@@ -63,3 +63,6 @@ Reply: TypeAlias = (
 
 OK = SimpleString("OK")
 NULL_ARRAY = NullArray()
+
+UNDONE = "Transaction discarded because of: "
+"""Stands before the reason in the error of a transaction that was undone."""

@@ -3,10 +3,7 @@
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
-from quorate.codec.origin import Origin
-from quorate.protocol.levels import Since
 from quorate.protocol.predecessor import Predecessor
-from quorate.protocol.replies import Reply
 
 IDENTITY_COMMAND = b"QUORATE.IDENTITY"
 CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")
@@ -61,15 +58,6 @@ class IdentityReply(msgspec.Struct, frozen=True):
 
 class _Status(msgspec.Struct):
     cluster_id: str
-
-
-def identity_reply(cluster_id: str, origin: Origin, *, level: int, has_leader: bool) -> Reply:
-    """Returns the reply of a node that has data."""
-    is_always_known = (
-        bool(origin.founders) and not origin.predecessors and level >= Since.CLUSTER_IDENTITY
-    )
-    predecessors = tuple((each.cluster_id, each.identity) for each in origin.predecessors)
-    return (cluster_id, origin.identity, int(is_always_known), int(has_leader), predecessors)
 
 
 def parse_identity_reply(reply: object) -> IdentityReply | None:

@@ -8,10 +8,9 @@ import pytest
 
 from quorate.cli.shell.replies import read_reply
 from quorate.cli.shell.session import NoServerError, Session, UnansweredError
-from quorate.codec.origin import Origin
+from quorate.codec.origin import Origin, identity_reply
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
-from quorate.wire.cluster_identity import identity_reply
 from quorate.wire.resp_reply import encode_reply
 
 OK = SimpleString("OK")

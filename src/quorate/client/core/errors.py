@@ -7,8 +7,7 @@ cannot tell which.
 
 import enum
 
-from quorate.kv.errors import UNDONE
-from quorate.protocol.replies import ErrorReply
+from quorate.protocol.replies import UNDONE, ErrorReply
 
 
 class ClerkError(Exception):

@@ -33,12 +33,12 @@ from quorate.node.parsing.definition import (
 )
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
+from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.levels import Since
 from quorate.wire.resp_reply import encode_error
 
 SESSIONS = NodeFamily("quorate", "Sessions", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
 
-MAX_TOKEN: Final = 2**31 - 1
 MAX_BATCH_COMMANDS: Final = 1024
 
 

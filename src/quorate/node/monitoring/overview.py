@@ -5,7 +5,7 @@ from typing import Protocol
 
 import msgspec
 
-from quorate.codec.origin import Origin
+from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.query import Figures, Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
@@ -28,7 +28,6 @@ from quorate.protocol.status import (
 )
 from quorate.raft.configuration import NodeId
 from quorate.replica.replica import Replica
-from quorate.wire.cluster_identity import identity_reply
 
 _LARGE_MESSAGE_US = 3_000_000
 """How long a large message counts as moving after one of its parts has arrived."""

@@ -13,8 +13,9 @@ from quorate.codec.batch import (
     RefusedSession,
     SubmissionOutcomes,
 )
-from quorate.kv.errors import UNDONE, MalformedError
+from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.protocol.replies import UNDONE
 from quorate.wire.resp_reply import (
     OK,
     RespVersion,

@@ -14,8 +14,9 @@ from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
 from quorate.client.core.pipelines.sender import Sender, counted
 from quorate.client.core.pipelines.steps import Steps, Words
-from quorate.node.commands.catalogue import COMMANDS
 
+_WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
+"""Their subcommands are sent in different ways."""
 _SETTINGS = frozenset({"client|setname", "select"})
 _NOT_REPEATED = frozenset(
     {
@@ -86,7 +87,8 @@ class ClientState:
         self._queue = None
 
     def _alone(self, arguments: Words) -> Steps[Any]:
-        name, _ = COMMANDS[arguments[0].upper()].permission(arguments)
+        words = 2 if arguments[0].upper() in _WITH_SUBCOMMANDS else 1
+        name = b"|".join(arguments[:words]).lower().decode("latin-1")
         match name:
             case "multi" if len(arguments) == 1:
                 self._queue = []

@@ -3,9 +3,7 @@
 import enum
 
 from quorate.client.core.pipelines.steps import Words
-from quorate.kv.table.definition import Command
-from quorate.node.commands.catalogue import COMMANDS
-from quorate.node.commands.sessions import fits_batch
+from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING, SLOW_READS
 
 MAX_RUN_COMMANDS = 512
 MAX_BATCH_SCRIPTS = 8
@@ -25,19 +23,11 @@ class Handling(enum.Enum):
     """About the connection or the node."""
 
 
-_HANDLING = {
-    name: (
-        (
-            Handling.WRITE
-            if command.is_write or not isinstance(command, Command)
-            else Handling.FAST_READ
-        )
-        if fits_batch(command)
-        else (Handling.READ if isinstance(command, Command) else Handling.ALONE)
-    )
-    for name, command in COMMANDS.items()
-} | {b"PING": Handling.READ, b"ECHO": Handling.READ}
-_SCRIPTING = frozenset(name for name, command in COMMANDS.items() if command.is_scripting)
+_HANDLING = (
+    dict.fromkeys(FAST_READS, Handling.FAST_READ)
+    | dict.fromkeys(NODE_COMMANDS, Handling.ALONE)
+    | dict.fromkeys([*SLOW_READS, b"PING", b"ECHO"], Handling.READ)
+)
 
 
 def handling_of(arguments: Words) -> Handling:
@@ -54,7 +44,7 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
         arguments = commands[position]
         handling = handling_of(arguments)
         room -= sum(map(len, arguments)) + _BYTES_PER_WORD * len(arguments)
-        scripts += arguments[0].upper() in _SCRIPTING
+        scripts += arguments[0].upper() in SCRIPTING
         if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
             break
         if handling is own or not is_batch:

@@ -14,7 +14,7 @@ from quorate.client.core.errors import (
 from quorate.client.core.pipelines.failover import Failover, NoRouteError, is_busy
 from quorate.client.core.pipelines.known_cluster import BatchSession, KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
-from quorate.node.commands.sessions import MAX_TOKEN
+from quorate.protocol.integers import MAX_TOKEN
 
 _UNKNOWN = "the outcome is unknown: each write of this call is executed once or not at all"
 _MOVED = "the cluster was replaced by a restored one, which may lack them"

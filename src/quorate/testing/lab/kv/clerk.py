@@ -20,10 +20,9 @@ from quorate.client.core.clerk.operations import Operation, append, get, put
 from quorate.client.core.clerk.requests import Arguments, Ticket
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
-from quorate.codec.origin import Origin
+from quorate.codec.origin import Origin, identity_reply
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.simulator.machines.tasks import Future, Tasks
-from quorate.wire.cluster_identity import identity_reply
 from quorate.wire.resp_client import ReplyParser, encode_commands
 from quorate.wire.resp_reply import encode_null, encode_reply
 
