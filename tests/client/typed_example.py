@@ -1,4 +1,4 @@
-"""What mypy has to see in the calls on collections. An ignored error has to be reported."""
+"""What mypy has to see in the calls of the Clerks. An ignored error has to be reported."""
 
 from collections.abc import AsyncIterator, Iterator
 from typing import assert_type
@@ -17,6 +17,10 @@ from quorate import (
 
 
 def blocking(clerk: Clerk, scores: dict[str, int]) -> None:
+    assert_type(clerk.get_or_none("k", timeout=1), bytes | None)
+    assert_type(clerk.compare_and_set("k", None, "v", ttl=1), bool)
+    assert_type(clerk.scan("k"), Iterator[bytes])
+    clerk.put("k", 1)  # type: ignore[arg-type]
     jobs = assert_type(clerk.list("k"), ListHandle[Blocking])
     assert_type(jobs.pop_front(), bytes | None)
     assert_type(clerk.hash("k").get_all(), dict[bytes, bytes])
@@ -29,6 +33,9 @@ def blocking(clerk: Clerk, scores: dict[str, int]) -> None:
 
 
 async def concurrent(clerk: AsyncClerk) -> None:
+    assert_type(await clerk.increment("k", by=2), int)
+    assert_type(clerk.scan(), AsyncIterator[bytes])
+    clerk.delete("k")  # type: ignore[unused-coroutine]
     assert_type(await clerk.sorted_set("k").pop_lowest(), Scored | None)
     assert_type(await clerk.set("k").members(), set[bytes])
     assert_type(clerk.hash("k").scan(), AsyncIterator[tuple[bytes, bytes]])

@@ -5,7 +5,7 @@ from tests.wire.helpers import cut, one_by_one
 
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import PushReply, ReplyLimits, ReplyParser, SetReply, encode_command
 from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_reply
@@ -44,11 +44,18 @@ WELL_FORMED = {
     "an empty array": (b"*0\r\n", [[]]),
     "arrays in arrays": (b"*3\r\n*0\r\n*1\r\n*1\r\n:1\r\n$1\r\na\r\n", [[[], [[1]], b"a"]]),
     "an error in an array": (b"*1\r\n-E x\r\n", [[ErrorReply("E", "x")]]),
+    "a map": (b"%2\r\n+a\r\n%0\r\n:1\r\n_\r\n", [{b"a": {}, 1: None}]),
+    "a verbatim string": (b"=7\r\ntxt:abc\r\n", [b"abc"]),
+    "doubles": (b",1.5\r\n,-inf\r\n", [1.5, float("-inf")]),
+    "bools": (b"#t\r\n#f\r\n", [True, False]),
+    "a big number": (b"(18446744073709551616\r\n", [2**64]),
 }
 
 MALFORMED = {
-    "a map": b"%1\r\n+a\r\n+b\r\n",
-    "a verbatim string": b"=7\r\ntxt:abc\r\n",
+    "a map with an array as key": b"%1\r\n*0\r\n:1\r\n",
+    "a double that is none": b",x\r\n",
+    "a bool that is none": b"#x\r\n",
+    "a null with a value": b"_1\r\n",
     "no reply at all": b"HTTP/1.1 400 Bad Request\r\n",
     "a length that is no number": b"$x\r\n",
     "a negative length": b"$-2\r\n",
@@ -61,7 +68,7 @@ MALFORMED = {
     "an integer that is none": b":1.5\r\n",
     "a simple string with a line feed": b"+a\nb\r\n",
     "a simple string with a carriage return": b"+a\rb\r\n",
-    "a simple string without end": b"+" + b"a" * 8_192,
+    "a simple string without end": b"+" + b"a" * 65_536,
     "arrays in arrays in arrays": b"*1\r\n" * 50,
 }
 
@@ -77,7 +84,8 @@ def test_valid_replies(data, replies):
 
 @pytest.mark.parametrize("data", MALFORMED.values(), ids=MALFORMED.keys())
 def test_malformed_reply_is_refused(data):
-    for chunks in ([data], [data[:2], data[2:]], [b"+OK\r\n", data], one_by_one(data)):
+    pieces = [*one_by_one(data[:100]), data[100:-100], *one_by_one(data[100:][-100:])]
+    for chunks in ([data], [data[:2], data[2:]], [b"+OK\r\n", data], pieces):
         error = parse(chunks)[1]
         assert error is not None
         assert error.startswith("Protocol error: ")
@@ -86,8 +94,20 @@ def test_malformed_reply_is_refused(data):
 def test_bytes_after_error_are_ignored():
     parser = ReplyParser(TIGHT)
     with pytest.raises(ProtocolError):
-        parser.receive(b"%1\r\n")
+        parser.receive(b"?1\r\n")
     assert parser.receive(b"+OK\r\n") == []
+
+
+def test_pushes_and_sets_are_told_from_arrays():
+    replies, _ = parse([b">1\r\n+a\r\n~1\r\n+a\r\n*1\r\n+a\r\n"])
+    assert replies == [[b"a"]] * 3
+    assert [type(reply) for reply in replies] == [PushReply, SetReply, list]
+
+
+def test_caller_chooses_statuses_and_errors():
+    parser = ReplyParser(status=bytes.decode, error=len)
+    data = b"*129\r\n" + b"+OK\r\n" * 128 + b"-ERR\r\n"
+    assert parser.receive(data) == [[*["OK"] * 128, 3]]
 
 
 def test_longest_reply():

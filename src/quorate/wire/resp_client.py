@@ -1,13 +1,12 @@
 """The client's side of a RESP connection: commands to bytes, and bytes to replies.
 
-It speaks RESP2, which every server speaks until a client sends `HELLO 3`. As on the server's side,
-hiredis is given only complete replies within the limits. Otherwise a faulty server, or another
-program that answers on the port, could exhaust the client's memory.
+The parser reads RESP2 and RESP3. It limits the size and depth of a reply. Otherwise a faulty
+server, or another program that answers on the port, could exhaust the client's memory.
 """
 
 import re
-from collections.abc import Iterable
-from typing import TypeAlias
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, TypeAlias
 
 import hiredis
 import msgspec
@@ -16,14 +15,24 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
 
-ReceivedReply: TypeAlias = "bytes | int | ErrorReply | list[ReceivedReply] | None"
-"""Simple and bulk strings are both bytes; null is None; an array is a list."""
+ReceivedReply: TypeAlias = (
+    "bytes | int | float | ErrorReply | list[ReceivedReply] | dict[Any, ReceivedReply] | None"
+)
+"""Simple and bulk strings are both bytes. Only RESP3 has bools, floats and dicts."""
 
 _MAX_DEPTH = 40  # of arrays within arrays; the result of a script has up to 32
-_MAX_LINE_BYTES = 8 * 1024  # of a simple string or an error
-_INCOMPLETE = object()
+_MAX_LINE_BYTES = 64 * 1024  # of a simple string or an error
+_VERBATIM_PREFIX_BYTES = len(b"txt:")
 
 _rest_of_line = re.compile(rb"[^\r\n]*").match
+
+
+class SetReply(list[ReceivedReply]):
+    """A set of RESP3, in the order in which it was sent."""
+
+
+class PushReply(list[ReceivedReply]):
+    """A message of RESP3 that answers no request."""
 
 
 class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,30 +51,74 @@ def encode_command(*arguments: bytes | str | int) -> bytes:
     return hiredis.pack_command(arguments)  # type: ignore[no-any-return, arg-type]  # wrong stub
 
 
-def encode_commands(requests: Iterable[tuple[bytes, ...]]) -> bytes:
+def encode_commands(requests: Iterable[Iterable[bytes]]) -> bytes:
     """Encodes several commands, each given as its arguments."""
-    return b"".join([encode_command(*command) for command in requests])
+    return b"".join([encode_command(*arguments) for arguments in requests])
+
+
+def _error_reply(line: bytes) -> ErrorReply:
+    code, _, text = line.decode(errors="replace").partition(" ")
+    return ErrorReply(code, text)
+
+
+def _as_map(items: list[ReceivedReply]) -> ReceivedReply:
+    try:
+        return dict(zip(items[::2], items[1::2], strict=True))
+    except TypeError:
+        raise ProtocolError("Protocol error: the key of a map is an array") from None
+
+
+_AGGREGATES: dict[str, Callable[[list[ReceivedReply]], ReceivedReply]] = {
+    "*": list,
+    "~": SetReply,
+    ">": PushReply,
+    "%": _as_map,
+}
+_RESP3_LINES: dict[str, Callable[[bytes], ReceivedReply]] = {
+    "_": {b"": None}.__getitem__,
+    "#": {b"t": True, b"f": False}.__getitem__,
+    ",": float,
+    "(": int,
+}
+
+
+class _Aggregate(NamedTuple):
+    """An array, set, push or map whose elements are still arriving."""
+
+    kind: str
+    length: int
+    items: list[ReceivedReply]
 
 
 class ReplyParser:
     """Parses the replies of one connection from its bytes as they arrive.
 
     After a `ProtocolError` the connection has to be closed; later bytes are ignored.
+
+    Args:
+        limits: on one reply.
+        status: makes the value of a simple string, such as `OK`.
+        error: makes the value of an error from its line, which begins with the code.
     """
 
-    def __init__(self, limits: ReplyLimits | None = None) -> None:
-        self._limits = limits or ReplyLimits()
-        self._reader = hiredis.Reader(
-            replyError=_parse_error,  # type: ignore[arg-type]  # any callable will do
-            notEnoughData=_INCOMPLETE,
-        )
-        self._buffer = bytearray()  # begins with the first incomplete reply
-        self._scanned = 0  # bytes of that reply
-        self._open_arrays: list[int] = []  # how many elements each still lacks, outermost first
+    def __init__(
+        self,
+        limits: ReplyLimits | None = None,
+        *,
+        status: Callable[[bytes], Any] = bytes,
+        error: Callable[[bytes], Any] = _error_reply,
+    ) -> None:
+        self._max_bytes = (limits or ReplyLimits()).max_reply_bytes
+        self._lines = {"+": status, "-": error, **_RESP3_LINES}
+        self._takes_runs = status is bytes  # hiredis cannot tell a status from a bulk string
+        self._unparsed = bytearray()  # the beginning of an incomplete line or bulk string
+        self._needed_bytes = 0  # before that is parsed again
+        self._room_bytes = self._max_bytes  # for the rest of the incomplete reply
+        self._open: list[_Aggregate] = []  # outermost first
         self._failed = False
 
     def receive(self, data: bytes) -> list[ReceivedReply]:
-        """Takes in bytes and returns the replies that they complete, in order.
+        """Returns the replies that these bytes complete, in order.
 
         Raises:
             ProtocolError: the server broke the protocol or exceeded a limit. Complete replies that
@@ -73,111 +126,128 @@ class ReplyParser:
         """
         if self._failed:
             return []
-        self._buffer += data
+        if self._unparsed:
+            self._unparsed += data
+            if len(self._unparsed) < self._needed_bytes:
+                return []
+            data = bytes(self._unparsed)
+            self._unparsed.clear()
         try:
-            end = self._end_of_replies()
+            return self._parse(data)
         except ProtocolError:
             self._failed = True
-            self._buffer.clear()
+            self._open.clear()
             raise
-        if end == 0:
-            return []
-        self._reader.feed(self._buffer, 0, end)  # type: ignore[arg-type]  # takes any buffer
-        del self._buffer[:end]
-        return list(iter(self._reader.gets, _INCOMPLETE))
 
-    def _end_of_replies(self) -> int:
-        """Returns where the last complete reply in the buffer ends."""
-        start = 0
-        position = self._scanned
-        while position < len(self._buffer):
-            position = self._skip_small_elements(position, start)
-            if position == len(self._buffer):
-                break
-            end, elements = self._next_item(position)
-            if end - start > self._limits.max_reply_bytes:
+    def _parse(self, data: bytes) -> list[ReceivedReply]:
+        replies: list[ReceivedReply] = []
+        position, limit = 0, self._room_bytes
+        while position < len(data):
+            if self._open and self._takes_runs:
+                position = self._take_runs(data, position, limit)
+                if position == len(data):
+                    break
+            item, end = self._next_item(data, position)
+            if end > limit:
                 raise ProtocolError("Protocol error: too big reply")
-            if not position < end <= len(self._buffer):
+            if not position < end <= len(data):
+                self._unparsed += memoryview(data)[position:]
+                self._needed_bytes = end - position
                 break
-            if self._buffer[end - 2 : end] != b"\r\n":
-                raise ProtocolError("Protocol error: expected CRLF after a bulk string")
             position = end
-            if elements:
-                self._open_arrays.append(elements)
-                if len(self._open_arrays) > _MAX_DEPTH:
+            if isinstance(item, _Aggregate):
+                self._open.append(item)
+                if len(self._open) > _MAX_DEPTH:
                     raise ProtocolError("Protocol error: too many nested arrays")
-            elif self._completes_reply():
-                start = position
-        self._scanned = position - start
-        return start
+            elif self._completes_reply(item, replies):
+                limit = position + self._max_bytes
+        self._room_bytes = limit - position
+        return replies
 
-    def _skip_small_elements(self, position: int, start: int) -> int:
-        """Passes runs of small elements of a long array, but never its last one."""
-        arrays = self._open_arrays
-        while arrays and arrays[-1] % SMALL_REPLIES == 1 and arrays[-1] > SMALL_REPLIES:
-            run = match_small_replies(self._buffer, position)
-            if run is None or run.end() - start > self._limits.max_reply_bytes:
+    def _take_runs(self, data: bytes, position: int, limit: int) -> int:
+        """Has hiredis parse runs of small elements of a long array, but never its last element.
+
+        Returns the position behind them.
+        """
+        _, length, items = self._open[-1]
+        missing, end = length - len(items), position
+        while missing % SMALL_REPLIES == 1 and missing > SMALL_REPLIES:
+            run = match_small_replies(data, end)
+            if run is None or run.end() > limit:
                 break
-            position = run.end()
-            arrays[-1] -= SMALL_REPLIES
-        return position
+            missing, end = missing - SMALL_REPLIES, run.end()
+        if end > position:
+            reader = hiredis.Reader()
+            reader.feed(b"*%d\r\n" % (length - len(items) - missing))
+            reader.feed(data, position, end - position)
+            items += reader.gets()
+        return end
 
-    def _completes_reply(self) -> bool:
-        """Counts a complete item, and the arrays that it completes; True if none is open now."""
-        while self._open_arrays:
-            self._open_arrays[-1] -= 1
-            if self._open_arrays[-1]:
+    def _completes_reply(self, item: ReceivedReply, replies: list[ReceivedReply]) -> bool:
+        """Adds an item to its aggregate, and so on outwards; a whole reply goes to `replies`."""
+        while self._open:
+            kind, length, items = self._open[-1]
+            items.append(item)
+            if len(items) < length:
                 return False
-            self._open_arrays.pop()
+            self._open.pop()
+            item = _AGGREGATES[kind](items)
+        replies.append(item)
         return True
 
-    def _next_item(self, position: int) -> tuple[int, int]:
-        """Returns where the item at `position` ends, and its number of elements if it is an array.
+    def _next_item(self, data: bytes, position: int) -> "tuple[ReceivedReply | _Aggregate, int]":
+        """Returns the item at `position` and its end; of an aggregate, the end of its header.
 
-        The end of an array is that of its header. The end is `position` if it is not known yet.
+        If the item is incomplete, the end is beyond `data`, or `position` if it is not known yet.
         """
-        match chr(self._buffer[position]):
-            case "+" | "-":
-                return self._end_of_line(position), 0
-            case ":":
-                number, end = self._number(position)
-                if not -(2**63) <= number < 2**63:
-                    raise ProtocolError("Protocol error: invalid integer")
-                return end, 0
-            case "$":
-                length, end = self._number(position)
-                if length < -1:
-                    raise ProtocolError("Protocol error: invalid bulk length")
-                return end if length == -1 or end == position else end + length + 2, 0
-            case "*":
-                elements, end = self._number(position)
-                if not -1 <= elements <= self._limits.max_reply_bytes:
-                    raise ProtocolError("Protocol error: invalid multibulk length")
-                return end, max(elements, 0)
-            case other:
-                raise ProtocolError(f"Protocol error: {other!r} does not begin a reply of RESP2")
+        kind = chr(data[position])
+        if kind in self._lines:
+            return self._line(self._lines[kind], data, position)
+        if kind not in ":$=" and kind not in _AGGREGATES:
+            raise ProtocolError(f"Protocol error: {kind!r} does not begin a reply")
+        header = read_number(data, position + 1, "Protocol error: invalid number")
+        if header is None:
+            return None, position
+        number, end = header
+        if kind == ":":
+            if not -(2**63) <= number < 2**63:
+                raise ProtocolError("Protocol error: invalid integer")
+            return header
+        if number == -1:
+            return None, end
+        if kind not in _AGGREGATES:
+            return _bulk(data, end, number, _VERBATIM_PREFIX_BYTES if kind == "=" else 0)
+        if not 0 <= number <= self._max_bytes:
+            raise ProtocolError("Protocol error: invalid multibulk length")
+        length = 2 * number if kind == "%" else number
+        return _Aggregate(kind, length, []) if length else _AGGREGATES[kind]([]), end
 
-    def _number(self, position: int) -> tuple[int, int]:
-        """Returns the number in the header at `position` and the header's end, if complete.
-
-        The end is `position` if the header is incomplete.
-        """
-        header = read_number(self._buffer, position + 1, "Protocol error: invalid number")
-        return (0, position) if header is None else header
-
-    def _end_of_line(self, position: int) -> int:
-        """Returns the end of the line at `position`; `position` if the line is incomplete."""
+    @staticmethod
+    def _line(
+        convert: Callable[[bytes], ReceivedReply], data: bytes, position: int
+    ) -> tuple[ReceivedReply, int]:
         longest = position + _MAX_LINE_BYTES
-        line = _rest_of_line(self._buffer, position, longest)
+        line = _rest_of_line(data, position + 1, longest)
         assert line is not None
-        line_break = bytes(self._buffer[line.end() : line.end() + 2])
-        if line_break == b"\r\n":
-            return line.end() + 2
-        if line_break in (b"", b"\r") and line.end() < longest:
-            return position
-        raise ProtocolError("Protocol error: invalid simple string")
+        end = line.end()
+        line_break = data[end : end + 2]
+        if line_break in (b"", b"\r") and end < longest:
+            return None, position
+        if line_break != b"\r\n" or end == longest:
+            raise ProtocolError("Protocol error: invalid simple string")
+        try:
+            return convert(line[0]), end + 2
+        except (KeyError, ValueError):
+            raise ProtocolError("Protocol error: invalid null, bool or number") from None
 
 
-def _parse_error(line: str) -> ErrorReply:
-    code, _, text = line.partition(" ")
-    return ErrorReply(code, text)
+def _bulk(data: bytes, start: int, length: int, prefix_bytes: int) -> tuple[bytes | None, int]:
+    """Returns the bulk string that follows its header at `start`, and its end."""
+    if length < 0:
+        raise ProtocolError("Protocol error: invalid bulk length")
+    end = start + length + 2
+    if end > len(data):
+        return None, end
+    if data[end - 2 : end] != b"\r\n":
+        raise ProtocolError("Protocol error: expected CRLF after a bulk string")
+    return data[start + prefix_bytes : end - 2], end

@@ -6,11 +6,11 @@ import threading
 
 import pytest
 
-from quorate.cli.shell.replies import read_reply
 from quorate.cli.shell.session import NoServerError, Session, UnansweredError
 from quorate.codec.origin import Origin, identity_reply
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
+from quorate.wire.resp_client import ReplyParser
 from quorate.wire.resp_reply import encode_reply
 
 OK = SimpleString("OK")
@@ -18,9 +18,14 @@ GET_IS_A_READ = b"*1\r\n*3\r\n$3\r\nget\r\n:2\r\n*1\r\n+readonly\r\n"
 
 
 class Handler(socketserver.StreamRequestHandler):
+    def commands(self):
+        parser = ReplyParser()
+        while data := self.request.recv(65536):
+            yield from parser.receive(data)
+
     def handle(self):
         with contextlib.suppress(ConnectionError):
-            while words := read_reply(self.rfile):
+            for words in self.commands():
                 if words[0] == self.server.fatal:
                     self.server.commands.append(words)
                     return

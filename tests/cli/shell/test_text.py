@@ -1,15 +1,12 @@
 """How `quorate shell` reads lines, and what it shows of replies."""
 
-import io
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.cli.shell.replies import read_reply
+from quorate.cli.shell.connection import reply_parser
 from quorate.cli.shell.text import format_reply, format_text, split_words
 from quorate.protocol.replies import ErrorReply, SimpleString
-from quorate.wire.errors import ProtocolError
 
 
 @pytest.mark.parametrize(
@@ -72,10 +69,8 @@ def test_wrong_quotes(line, error):
     ],
 )
 def test_shown_replies(encoded, lines):
-    assert format_reply(read_reply(io.BytesIO(encoded))) == lines
-    for end in range(len(encoded)):
-        with pytest.raises(ConnectionResetError):
-            read_reply(io.BytesIO(encoded[:end]))
+    (reply,) = reply_parser().receive(encoded)
+    assert format_reply(reply) == lines
 
 
 def test_numbers_are_aligned():
@@ -108,22 +103,3 @@ def test_statuses_and_errors_have_no_control_characters(value):
     for reply in (SimpleString(text), ErrorReply("ERR", text)):
         (shown,) = format_reply(reply)
         assert shown.isprintable()
-
-
-@pytest.mark.parametrize(
-    "encoded",
-    [
-        b"HTTP/1.1 400 Bad Request\r\n",
-        b"+OK\n",
-        b":x\r\n",
-        b",x\r\n",
-        b"$-2\r\n",
-        b"$99999999999\r\n",
-        b"%1\r\n*0\r\n:1\r\n",
-        b"*1\r\n" * 100,
-        b"+" + b"x" * 100_000,
-    ],
-)
-def test_malformed_replies(encoded):
-    with pytest.raises(ProtocolError):
-        read_reply(io.BytesIO(encoded))

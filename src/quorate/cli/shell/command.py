@@ -16,10 +16,9 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.shell.connection import Connection
+from quorate.cli.shell.connection import Connection, ShellReply
 from quorate.cli.shell.editing import line_editor
 from quorate.cli.shell.help import Help
-from quorate.cli.shell.replies import ReceivedReply
 from quorate.cli.shell.session import NoServerError, Session, UnansweredError
 from quorate.cli.shell.shapes import Shapes
 from quorate.cli.shell.text import escape, format_reply, format_text, split_words
@@ -149,7 +148,7 @@ class _Shell:
         if self._session.server != server:
             print(f"quorate: connected to {self._session.server}", file=sys.stderr)
 
-    def _show(self, reply: ReceivedReply, *, is_text: bool = False) -> None:
+    def _show(self, reply: ShellReply, *, is_text: bool = False) -> None:
         lines = format_text(reply) if is_text and isinstance(reply, bytes) else format_reply(reply)
         print("\n".join(lines), flush=True)
         parts = reply if isinstance(reply, list) else [reply]

@@ -3,19 +3,36 @@
 import contextlib
 import select
 from collections.abc import Iterator
-from typing import Self
+from typing import Any, Self, TypeAlias, cast
 
-from quorate.cli.shell.replies import ReceivedReply, read_reply
 from quorate.client.connection.access import Access
+from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.clerk.connections import LOGIN_DELAY_US
 from quorate.client.core.errors import AuthenticationError, TlsError, access_error_of
 from quorate.protocol.addresses import parse_address
-from quorate.protocol.replies import ErrorReply
+from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.connecting import connect_blocking
-from quorate.runtime.net.tcp import keep_alive
-from quorate.wire.resp_client import encode_command
+from quorate.wire.resp_client import ReplyParser
+
+ShellReply: TypeAlias = (
+    "int | float | bytes | SimpleString | ErrorReply | list[ShellReply] "
+    "| dict[Any, ShellReply] | tuple[ShellReply, ShellReply] | None"
+)
+"""A tuple is a member with its score or value, as `shapes` finds them."""
 
 _CONNECT_TIMEOUT_S = 2.0
+
+
+def reply_parser() -> ReplyParser:
+    """Returns a parser that keeps what people want to see: statuses, and the bytes of errors."""
+
+    def text(line: bytes) -> str:
+        return line.decode(errors="surrogateescape")
+
+    return ReplyParser(
+        status=lambda line: SimpleString(text(line)),
+        error=lambda line: ErrorReply(*text(line).split(" ", 1)),
+    )
 
 
 class Connection:
@@ -34,16 +51,14 @@ class Connection:
     """
 
     def __init__(self, server: str, access: Access) -> None:
-        address = parse_address(server)
-        self._socket = connect_blocking(address, timeout_s=_CONNECT_TIMEOUT_S)
-        self._socket.settimeout(_CONNECT_TIMEOUT_S)
-        if access.tls is not None:
-            name = address.certified_name
-            self._socket = access.tls.wrap_socket(self._socket, server_hostname=name)
-        self._stream = self._socket.makefile("rb")
+        connected = connect_blocking(parse_address(server), timeout_s=_CONNECT_TIMEOUT_S)
+        self._connection = BlockingConnection(connected, server, access.tls, reply_parser())
+        self._connection.timeout_s = _CONNECT_TIMEOUT_S
         try:
+            with self._closed_on_failure():
+                self._connection.shake_hands()
             if access.login:
-                self._socket.settimeout(_CONNECT_TIMEOUT_S + LOGIN_DELAY_US / 1_000_000)
+                self._connection.timeout_s += LOGIN_DELAY_US / 1_000_000
                 self.require(*access.login)
             greeting = self.call(b"HELLO", b"3")
         except ConnectionResetError as error:
@@ -55,10 +70,9 @@ class Connection:
             self.close()
             raise PermissionError(str(greeting))
         self.needs_login = access_error_of(greeting) is AuthenticationError
-        self._socket.settimeout(None)  # a command may wait as long as it wants
-        keep_alive(self._socket)
+        self._connection.timeout_s = None  # a command may wait as long as it wants
 
-    def call(self, *words: bytes) -> ReceivedReply:
+    def call(self, *words: bytes) -> ShellReply:
         """Sends a command and returns its reply.
 
         Raises:
@@ -66,8 +80,8 @@ class Connection:
             ProtocolError: the reply is malformed.
         """
         with self._closed_on_failure():
-            self._socket.sendall(encode_command(*words))
-            return read_reply(self._stream)
+            self._connection.send([words])
+        return self.receive()
 
     def require(self, *words: bytes) -> None:
         """Does as `call`, but an error reply closes the connection and raises `PermissionError`."""
@@ -75,19 +89,20 @@ class Connection:
             self.close()
             raise PermissionError(str(reply))
 
-    def receive(self) -> ReceivedReply:
+    def receive(self) -> ShellReply:
         """Returns the next reply or message; raises the errors of `call`."""
         with self._closed_on_failure():
-            return read_reply(self._stream)
+            return cast("ShellReply", self._connection.replies(1)[0])
 
     @property
     def is_open(self) -> bool:
         """Whether an idle connection can still be used: the server has not ended it."""
-        return self._socket.fileno() >= 0 and not select.select([self._socket], [], [], 0)[0]
+        return (
+            self._connection.fileno() >= 0 and not select.select([self._connection], [], [], 0)[0]
+        )
 
     def close(self) -> None:
-        self._stream.close()
-        self._socket.close()
+        self._connection.close()
 
     def __enter__(self) -> Self:
         return self

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.connection import ShellReply
 from quorate.cli.shell.text import escape
 from quorate.protocol.replies import SimpleString
 from quorate.wire.errors import ProtocolError
@@ -38,7 +38,7 @@ class Help:
         ProtocolError: this is no such reply.
     """
 
-    def __init__(self, docs: ReceivedReply) -> None:
+    def __init__(self, docs: ShellReply) -> None:
         try:
             described = msgspec.convert(_to_text(docs), dict[str, _Command])
         except msgspec.ValidationError as error:
@@ -74,7 +74,7 @@ class Help:
         return [each.lower() for each in found] if word.islower() else found
 
 
-def _to_text(reply: ReceivedReply) -> Any:  # noqa: ANN401 - msgspec checks the types
+def _to_text(reply: ShellReply) -> Any:  # noqa: ANN401 - msgspec checks the types
     match reply:
         case bytes():
             return escape(reply)

@@ -9,8 +9,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 
 from quorate.admin.access_advice import with_advice
-from quorate.cli.shell.connection import Connection
-from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.connection import Connection, ShellReply
 from quorate.cli.shell.text import escape
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
 from quorate.client.core.cluster_pin import ClusterPin
@@ -67,7 +66,7 @@ class Session:
         self.database = 0
         self.is_in_transaction = False
 
-    def execute(self, words: Sequence[bytes]) -> ReceivedReply:
+    def execute(self, words: Sequence[bytes]) -> ShellReply:
         """Sends a command and returns its reply. Only a command that changes no data is repeated.
 
         Raises:
@@ -110,7 +109,7 @@ class Session:
                 return Access(words[3], words[4], self.access.tls)
         return None
 
-    def receive(self) -> ReceivedReply:
+    def receive(self) -> ShellReply:
         """Waits for a message on the connection that has just executed a command.
 
         Raises:
@@ -199,7 +198,7 @@ class Session:
                 f"{self._pin.cluster}: start another shell if you mean that cluster"
             )
 
-    def _follow(self, name: bytes, words: Sequence[bytes], reply: ReceivedReply) -> None:
+    def _follow(self, name: bytes, words: Sequence[bytes], reply: ShellReply) -> None:
         """Notes what a command has changed for those after it."""
         if isinstance(reply, ErrorReply) and reply.code != "EXECABORT":
             return
@@ -223,7 +222,7 @@ class Session:
         self.is_in_transaction = self._has_watched = self._must_discard = False
 
 
-def _names_of_reads(descriptions: list[ReceivedReply]) -> Iterator[bytes]:
+def _names_of_reads(descriptions: list[ShellReply]) -> Iterator[bytes]:
     """Finds the commands that only read data in the reply to `COMMAND`."""
     for description in descriptions:
         match description:

@@ -7,7 +7,7 @@ such an array means.
 import contextlib
 from collections.abc import Sequence
 
-from quorate.cli.shell.replies import ReceivedReply
+from quorate.cli.shell.connection import ShellReply
 from quorate.protocol.replies import OK, SimpleString
 
 _QUEUED = SimpleString("QUEUED")
@@ -20,7 +20,7 @@ class Shapes:
     def __init__(self) -> None:
         self._queued: list[Sequence[bytes]] = []
 
-    def arrange(self, words: Sequence[bytes], reply: ReceivedReply) -> ReceivedReply:
+    def arrange(self, words: Sequence[bytes], reply: ShellReply) -> ShellReply:
         """Returns the reply to a command as it is to be shown."""
         name = words[0].upper()
         if reply == _QUEUED:
@@ -32,7 +32,7 @@ class Shapes:
         return _arrange(words, reply)
 
 
-def _arrange(words: Sequence[bytes], reply: ReceivedReply) -> ReceivedReply:
+def _arrange(words: Sequence[bytes], reply: ShellReply) -> ShellReply:
     name, *arguments = [word.upper() for word in words]
     match name, reply:
         case b"HGETALL", list(items):
@@ -64,17 +64,17 @@ def _has_scores(name: bytes, arguments: list[bytes]) -> bool:
     return name in {b"ZPOPMAX", b"ZPOPMIN"} or (name in _RANGES and b"WITHSCORES" in arguments[1:])
 
 
-def _pairs(items: list[ReceivedReply]) -> list[tuple[ReceivedReply, ReceivedReply]]:
+def _pairs(items: list[ShellReply]) -> list[tuple[ShellReply, ShellReply]]:
     """Takes a flat array, or one of arrays of two."""
     flat = [part for item in items for part in (item if isinstance(item, list) else [item])]
     return list(zip(flat[::2], flat[1::2], strict=False))
 
 
-def _scored(items: list[ReceivedReply]) -> ReceivedReply:
+def _scored(items: list[ShellReply]) -> ShellReply:
     return [(member, _score(score)) for member, score in _pairs(items)]
 
 
-def _score(reply: ReceivedReply) -> ReceivedReply:
+def _score(reply: ShellReply) -> ShellReply:
     if isinstance(reply, bytes):
         with contextlib.suppress(ValueError):
             return float(reply)

@@ -6,8 +6,9 @@ another reply. A shown string can be typed again: `"a\x00b"`.
 
 import re
 
-from quorate.cli.shell.replies import ReceivedReply, SetReply
+from quorate.cli.shell.connection import ShellReply
 from quorate.protocol.replies import ErrorReply, SimpleString
+from quorate.wire.resp_client import SetReply
 
 _ESCAPED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\b": r"\b", "\a": r"\a"}
 _QUOTED = _ESCAPED | {'"': r"\"", "\\": r"\\"}
@@ -65,7 +66,7 @@ def _unescape(found: re.Match[bytes]) -> bytes:
     return _MEANINGS.get(found[2], found[2])
 
 
-def format_reply(reply: ReceivedReply) -> list[str]:
+def format_reply(reply: ShellReply) -> list[str]:
     """Returns the lines that show a reply; the elements of arrays and maps are numbered."""
     match reply:
         case None:
@@ -102,7 +103,7 @@ def escape(text: bytes) -> str:
     return _printable(_decode(text), _ESCAPED)
 
 
-def _format_pair(key: ReceivedReply, value: ReceivedReply) -> list[str]:
+def _format_pair(key: ShellReply, value: ShellReply) -> list[str]:
     (shown_key,) = format_reply(key)
     first, *others = format_reply(value)
     if others:

@@ -14,6 +14,7 @@ from quorate.client.clerk.handles.modes import (
     Execute,
     InAsyncTransaction,
     InTransaction,
+    Mode_co,
 )
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.core.clerk.arguments import encode
@@ -24,16 +25,28 @@ from quorate.client.core.errors import ClerkError
 Result = TypeVar("Result")
 
 
-class Transaction(HandleSource[InTransaction]):
+class _BaseTransaction(HandleSource[Mode_co]):
+    """The part of a transaction that never waits."""
+
+    def __init__(self, run: TransactionRun, execute: Callable[[Operation[Any]], Any]) -> None:
+        self._run = run
+        self._execute = execute
+
+    def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
+        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
+        self._run.put(key, value, ttl)
+
+    def delete(self, key: bytes | str) -> None:
+        """Deletes `key` at the end, if it exists then."""
+        self._run.delete(key)
+
+
+class Transaction(_BaseTransaction[InTransaction]):
     """What the function given to `Clerk.transaction` reads and writes with.
 
     A read of a string sees the writes that the function has made before it. A collection is read
     before it is written.
     """
-
-    def __init__(self, run: TransactionRun, execute: Execute) -> None:
-        self._run = run
-        self._execute = execute
 
     def get(self, key: bytes | str) -> bytes:
         """Returns the value of `key`, or `b""` if there is no such key."""
@@ -46,29 +59,17 @@ class Transaction(HandleSource[InTransaction]):
             self._run.add_reading(encoded, self._execute(read(encoded)))
         return self._run.value_of(encoded)
 
-    def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
-        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
-        self._run.put(key, value, ttl)
-
-    def delete(self, key: bytes | str) -> None:
-        """Deletes `key` at the end, if it exists then."""
-        self._run.delete(key)
-
     def _mode(self, timeout: float | None) -> InTransaction:
         _check_no_timeout(timeout)
         return InTransaction(self._run, self._execute)
 
 
-class AsyncTransaction(HandleSource[InAsyncTransaction]):
+class AsyncTransaction(_BaseTransaction[InAsyncTransaction]):
     """What the function given to `AsyncClerk.transaction` reads and writes with.
 
     A read of a string sees the writes that the function has made before it. A collection is read
     before it is written.
     """
-
-    def __init__(self, run: TransactionRun, execute: AsyncExecute) -> None:
-        self._run = run
-        self._execute = execute
 
     async def get(self, key: bytes | str) -> bytes:
         """Returns the value of `key`, or `b""` if there is no such key."""
@@ -80,14 +81,6 @@ class AsyncTransaction(HandleSource[InAsyncTransaction]):
         if not self._run.knows(encoded):
             self._run.add_reading(encoded, await self._execute(read(encoded)))
         return self._run.value_of(encoded)
-
-    def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
-        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
-        self._run.put(key, value, ttl)
-
-    def delete(self, key: bytes | str) -> None:
-        """Deletes `key` at the end, if it exists then."""
-        self._run.delete(key)
 
     def _mode(self, timeout: float | None) -> InAsyncTransaction:
         _check_no_timeout(timeout)

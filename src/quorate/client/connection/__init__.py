@@ -1,1 +1,1 @@
-"""A client's connection to one node: socket, TLS and login."""
+"""Connections to single servers: one that blocks, one for asyncio, and their TLS and login."""

@@ -5,27 +5,21 @@ Unlike a Clerk, this neither looks for the leader nor repeats commands.
 
 import asyncio
 import contextlib
-import socket
-import struct
 from collections import deque
 from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
-from quorate.client.connection.stream import Stream, TlsStream, stream_to
+from quorate.client.connection.asynchronous import AsyncConnection
 from quorate.client.core.errors import access_error_of
-from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import wall_clock_ms
-from quorate.runtime.net.connecting import connect
 from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
-_READ_BYTES = 256 * 1024
-_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
 _AT_LOGIN = " at the login, which is slow after wrong passwords"
 NO_NODE = "is no node of Quorate: something else answers there"
 _CLOSED = "it closed the connection"
@@ -84,22 +78,21 @@ class ServerConnection:
         self._server = server
         self._access = access
         self._timeout_s = timeout_s
-        self._stream: Stream | None = None
-        self._ends: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._connection: AsyncConnection | None = None
         self._unsent: list[bytes] = []
         self._replies: deque[ReceivedReply] = deque()
+        self._has_news = asyncio.Event()
+        self._failure: Exception | None = None
         self._is_logging_in = False
         self._has_replied = False
-        self._is_waiting = False
 
     async def open(self) -> None:
         """Connects and logs in."""
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         with self._explained_errors():
-            connected = await connect(parse_address(self._server), timeout_s=self._timeout_s)
-            async with asyncio.timeout_at(deadline):
-                self._ends = await asyncio.open_connection(sock=connected)
-            self._stream = stream_to(self._server, self._access.tls)
+            connection = AsyncConnection(self._server, self._access.tls, self)
+            await connection.open(timeout_s=self._timeout_s)
+            self._connection = connection
         if self._access.login:  # alone: after a refusal, a command would run as `default`
             self._is_logging_in = True
             self.submit(*self._access.login)
@@ -126,31 +119,32 @@ class ServerConnection:
 
     def close(self) -> None:
         """Ends the connection at once. Commands that have not reached the server are dropped."""
-        if self._ends is None:
-            return
-        transport = self._ends[1].transport
-        if self._is_waiting and not transport.is_closing():
-            # Otherwise the kernel would go on sending them for minutes.
-            sock = transport.get_extra_info("socket")
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_AT_CLOSE)
-        transport.abort()
+        if self._connection is not None:
+            self._connection.abort()
+
+    def replies_arrived(self, replies: list[ReceivedReply]) -> None:
+        if self._replies and self._connection is not None:  # the caller is behind
+            self._connection.pause_reading()
+        self._replies += replies
+        self._has_replied |= bool(replies)
+        self._has_news.set()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        closed = _CLOSED if self._has_replied else _CLOSED_AT_ONCE
+        self._failure = error or ConnectionResetError(closed)
+        self._has_news.set()
 
     async def _receive_replies(self) -> None:
-        assert self._ends is not None
-        assert self._stream is not None
-        reader, writer = self._ends
-        output = self._stream.send(b"".join(self._unsent)) if self._unsent else b""
-        self._unsent.clear()
-        self._is_waiting = True
+        assert self._connection is not None
+        if self._unsent:
+            self._connection.send(b"".join(self._unsent))
+            self._unsent.clear()
+        self._connection.resume_reading()
         while not self._replies:
-            if not writer.is_closing():  # after a reset, uvloop would raise a RuntimeError
-                writer.write(output)
-            data = await reader.read(_READ_BYTES)
-            if not data:
-                raise ConnectionResetError(_CLOSED if self._has_replied else _CLOSED_AT_ONCE)
-            replies, output = self._stream.receive(data)
-            self._replies += replies
-        self._has_replied, self._is_waiting = True, False
+            if self._failure is not None:
+                raise self._failure
+            self._has_news.clear()
+            await self._has_news.wait()
 
     @contextlib.contextmanager
     def _explained_errors(self) -> Iterator[None]:
@@ -159,7 +153,7 @@ class ServerConnection:
             yield
         except TimeoutError as error:
             silence = f"{server} did not answer within {round(self._timeout_s, 1):g} s"
-            if isinstance(self._stream, TlsStream) and not self._stream.is_established:
+            if self._connection is not None and self._connection.is_in_handshake:
                 raise NoAnswerError(f"{silence} in the TLS handshake") from error
             if self._is_logging_in:
                 raise UncheckedLoginError(f"{silence}{_AT_LOGIN}") from error

@@ -13,7 +13,7 @@ from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, adopt, split_url
 from quorate.wire.resp_client import encode_command
 
 
-class AsyncConnection(OnceConnection):
+class AsyncOnceConnection(OnceConnection):
     async def connect(self) -> None:
         """Drops the replies that the last user has not read. A call makes the link."""
         self._replies.clear()
@@ -95,7 +95,7 @@ class Redis(redis.asyncio.Redis):
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:
         super().__init__(**options)
-        adopt(self.connection_pool, AsyncConnection, retry_timeout)
+        adopt(self.connection_pool, AsyncOnceConnection, retry_timeout)
 
     @classmethod
     def from_url(cls, url: str, *arguments: Any, **options: Any) -> Self:

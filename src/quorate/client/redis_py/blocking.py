@@ -12,7 +12,7 @@ from quorate.client.redis_py.errors import is_refusal
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, adopt, split_url
 
 
-class BlockingConnection(OnceConnection):
+class BlockingOnceConnection(OnceConnection):
     def connect(self) -> None:
         """Drops the replies that the last user has not read. A call makes the link."""
         self._replies.clear()
@@ -104,7 +104,7 @@ class Redis(redis.Redis):
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "connection_pool":  # `__init__` of redis-py may take a connection right after
-            adopt(value, BlockingConnection, self._retry_timeout)
+            adopt(value, BlockingOnceConnection, self._retry_timeout)
         super().__setattr__(name, value)
 
     @classmethod

@@ -65,9 +65,7 @@ class OnceConnection:
         self._replies: deque[Any] = deque()
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         self._cluster = cluster_of(options)
-        self._conversation = ClientState(
-            self._cluster, timeout_us, random.SystemRandom(), cluster_pin
-        )
+        self._state = ClientState(self._cluster, timeout_us, random.SystemRandom(), cluster_pin)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_unconnected"), name)
@@ -121,8 +119,8 @@ class OnceConnection:
         if self._was_disconnected:
             self._was_disconnected = False
             self._replies.clear()
-            self._conversation.drop_queue()
-        return self._conversation.call(commands, monotonic_us(), is_linked=self.is_connected)
+            self._state.drop_queue()
+        return self._state.call(commands, monotonic_us(), is_linked=self.is_connected)
 
     def _advance(self, call: Steps[list[Any]], result: StepResult | None) -> Step | None:
         """Returns the next step of a call; None when it has its replies."""

@@ -16,7 +16,7 @@ from typing import Protocol
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.bench.connection import Connection, open_connection
+from quorate.tools.bench.connection import Connection
 from quorate.wire.resp_client import ReceivedReply
 
 MAX_UNANSWERED_BYTES = 64 * 1024 * 1024
@@ -71,7 +71,8 @@ class Load:
     ) -> None:
         """Opens connections to the servers in turn; raises `NoAnswerError` if one fails."""
         for server in islice(cycle(servers), count):
-            connection = await open_connection(server, access, self, timeout_s=timeout_s)
+            connection = Connection(server, access, self)
+            await connection.open(timeout_s=timeout_s)
             self._connections.append(connection)
 
     def close(self) -> None:

@@ -1,18 +1,19 @@
 """A blocking connection to a Redis or a node."""
 
-import socket
 from typing import Any
 
-import hiredis
-
 from quorate.client.connection.access import Access, tls_problem
-from quorate.client.core.pipelines.steps import Words
+from quorate.client.connection.blocking import BlockingConnection
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect_blocking
-from quorate.wire.resp_client import encode_command
+from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_client import ReplyParser
 
 CONNECT_TIMEOUT_S = 5.0
-_READ_BYTES = 1024 * 1024
+
+
+class ReplyError(Exception):
+    """An error reply; the text begins with its code."""
 
 
 class LoginRefusedError(OSError):
@@ -30,8 +31,10 @@ def reason_of(error: OSError) -> str:
     return tls_problem(error) or error.strerror or str(error)
 
 
-class Connection:
+class Connection(BlockingConnection):
     """Connects and logs in. All methods raise `OSError`, and then the connection is of no use.
+
+    An error reply is a `ReplyError`, as the core of `quorate.Redis` expects it.
 
     Args:
         address: `HOST:PORT`.
@@ -40,55 +43,24 @@ class Connection:
     """
 
     def __init__(self, address: str, access: Access, timeout_s: float) -> None:
-        place = parse_address(address)
-        self._reader = hiredis.Reader()
-        self._socket = connect_blocking(place, timeout_s=CONNECT_TIMEOUT_S)
+        connected = connect_blocking(parse_address(address), timeout_s=CONNECT_TIMEOUT_S)
+        parser = ReplyParser(error=lambda line: ReplyError(line.decode(errors="replace")))
+        super().__init__(connected, address, access.tls, parser)
+        self.timeout_s = timeout_s
+        # Without a user, as Redis before release 6 expects it.
+        login = access.login if access.username or not access.login else (b"AUTH", access.login[-1])
         try:
-            self._socket.settimeout(timeout_s)
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if access.tls is not None:
-                self._socket = access.tls.wrap_socket(
-                    self._socket, server_hostname=place.certified_name
-                )
-            if access.login:
-                # Without a user, as Redis before release 6 expects it.
-                login = access.login if access.username else (b"AUTH", access.login[-1])
-                (reply,) = self.call([list(login)])
-                if isinstance(reply, Exception):
-                    raise LoginRefusedError(str(reply))
+            self.shake_hands()
+            reply = self.call([login])[0] if login else None
         except OSError:
             self.close()
             raise
-
-    def close(self) -> None:
-        self._socket.close()
-
-    def set_timeout(self, timeout_s: float) -> None:
-        self._socket.settimeout(timeout_s)
-
-    def call(self, commands: list[Words]) -> list[Any]:
-        """Returns a reply to each command. An error is a `hiredis.ReplyError`."""
-        self.send(commands)
-        return self.replies(len(commands))
-
-    def send(self, commands: list[Words]) -> None:
-        self._socket.sendall(b"".join([encode_command(*arguments) for arguments in commands]))
+        if isinstance(reply, ReplyError):
+            self.close()
+            raise LoginRefusedError(str(reply))
 
     def replies(self, count: int) -> list[Any]:
-        replies: list[Any] = []
-        while len(replies) < count:
-            try:
-                reply = self._reader.gets()
-            except hiredis.ProtocolError:
-                raise ConnectionError("it does not speak the protocol of Redis") from None
-            if reply is False:
-                self._reader.feed(self.receive())
-            else:
-                replies.append(reply)
-        return replies
-
-    def receive(self) -> bytes:
-        """Returns the next bytes, unparsed."""
-        if data := self._socket.recv(_READ_BYTES):
-            return data
-        raise ConnectionResetError("it has closed the connection")
+        try:
+            return super().replies(count)
+        except ProtocolError:
+            raise ConnectionError("it does not speak the protocol of Redis") from None

@@ -185,7 +185,7 @@ class ReplicaLink:
         """Returns when the connection is lost, or the source waits for it to shut down."""
         assert self._connection is not None
         connection, data = self._connection, self._buffer
-        connection.set_timeout(_POLL_S)
+        connection.timeout_s = _POLL_S
         told, told_at, heard_at = -1, 0.0, time.monotonic()
         while not self._closing.is_set():
             now = time.monotonic()

@@ -101,7 +101,7 @@ class Source:
         try:
             self._connection = Connection(self.address, self.access, FIRST_REPLY_S)
             (reply,) = self._connection.call([[b"INFO"]])
-            self._connection.set_timeout(SILENCE_S)
+            self._connection.timeout_s = SILENCE_S
         except OSError as error:
             failure = source_lost(self.address, error)
             if isinstance(error, ConnectionResetError) and self.access.tls is None:

@@ -50,4 +50,6 @@ def _only_result(reply: ReceivedReply) -> ScriptResult:
 def _result(reply: ReceivedReply) -> ScriptResult:
     if isinstance(reply, ErrorReply):
         raise ScriptError(str(reply))
+    if isinstance(reply, float | dict):
+        raise UnexpectedReplyError("expected a reply of RESP2")
     return [_result(each) for each in reply] if isinstance(reply, list) else reply

@@ -1,5 +1,5 @@
 """The core of `quorate.Redis`, without I/O: a connection to a Redis that outlives any node.
 
-`Conversation` takes the commands of a program, and `Courier` carries them to some node. Their
+`ClientState` takes the commands of a program, and `Sender` carries them to some node. Their
 methods are generators of `steps`, which a blocking or an asynchronous driver carries out.
 """

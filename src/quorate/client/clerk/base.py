@@ -1,0 +1,205 @@
+"""What `Clerk` and `AsyncClerk` share: their arguments, and their methods on keys.
+
+A method here only builds an operation. Each Clerk gets a function of its own kind for it: a plain
+one or a coroutine function.
+"""
+
+import functools
+import ssl
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, overload
+
+from quorate.client.clerk.handles.modes import Async, Blocking, Mode_co
+from quorate.client.clerk.handles.source import HandleSource
+from quorate.client.connection.access import Access, FilePath, access_to
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.script_run import ScriptResult, run_script
+from quorate.client.core.settings import ClerkSettings
+from quorate.client.core.urls import parse_urls
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+
+Timed: TypeAlias = tuple[Operation[Result], float | None]
+"""An operation and its timeout in seconds."""
+Builder: TypeAlias = Callable[..., Timed[Any]]
+
+
+class ClerkMethod(Generic[Arguments, Result]):
+    """Marks a method that builds an operation, and gives type checkers its type in each Clerk."""
+
+    def __init__(self, build: Callable[Concatenate[Any, Arguments], Timed[Result]]) -> None:
+        self.build = build
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(
+            self, clerk: "BaseClerk[Blocking]", owner: type
+        ) -> Callable[Arguments, Result]: ...
+        @overload
+        def __get__(
+            self, clerk: "BaseClerk[Async]", owner: type
+        ) -> Callable[Arguments, Coroutine[Any, Any, Result]]: ...
+        @overload
+        def __get__(self, clerk: None, owner: type) -> Callable[..., Any]: ...
+        def __get__(self, clerk: object, owner: type) -> object: ...
+
+
+class BaseClerk(HandleSource[Mode_co]):
+    """The base of both Clerks; `Clerk` describes the arguments."""
+
+    def __init_subclass__(cls) -> None:
+        """Makes real functions, so that `help`, `inspect` and `unittest.mock` understand them."""
+        super().__init_subclass__()
+        for name in vars(BaseClerk):
+            if isinstance(method := getattr(cls, name, None), ClerkMethod):
+                function = functools.wraps(method.build)(cls._executing(method.build))
+                function.__qualname__ = f"{cls.__qualname__}.{name}"
+                setattr(cls, name, function)
+
+    @staticmethod
+    def _executing(build: Builder) -> Callable[..., Any]:
+        """Returns a method that executes what `build` returns."""
+        raise NotImplementedError
+
+    def __init__(
+        self,
+        servers: str | Iterable[str],
+        *,
+        username: str | bytes | None = None,
+        password: str | bytes | None = None,
+        tls: ssl.SSLContext | bool | None = None,
+        ca: FilePath | None = None,
+        cert: FilePath | None = None,
+        key: FilePath | None = None,
+        settings: ClerkSettings | None = None,
+    ) -> None:
+        urls = parse_urls(servers)
+        access = access_to(urls, username, password, tls, (ca, cert, key))
+        self._start(urls.servers, access, settings or ClerkSettings())
+
+    def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
+        """Makes the driver, which does not connect yet."""
+        raise NotImplementedError
+
+    @ClerkMethod
+    def put(
+        self,
+        key: bytes | str,
+        value: bytes | str,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> Timed[None]:
+        """Sets `key` to `value`; with `ttl`, the key expires after as many seconds."""
+        return operations.put(key, value, ttl), timeout
+
+    @ClerkMethod
+    def compare_and_set(
+        self,
+        key: bytes | str,
+        expected: bytes | str | None,
+        value: bytes | str,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> Timed[bool]:
+        """Does as `put`, but only if `key` has the value `expected`; returns whether it had.
+
+        If `expected` is None, the key must not exist.
+        """
+        return operations.compare_and_set(key, expected, value, ttl), timeout
+
+    @ClerkMethod
+    def append(
+        self, key: bytes | str, arg: bytes | str, *, timeout: float | None = None
+    ) -> Timed[int]:
+        """Appends `arg` to the value of `key`, or creates the key; returns the new length."""
+        return operations.append(key, arg), timeout
+
+    @ClerkMethod
+    def increment(
+        self, key: bytes | str, by: int = 1, *, timeout: float | None = None
+    ) -> Timed[int]:
+        """Adds `by` to the integer in `key`, or to 0 if there is no such key; returns the sum."""
+        return operations.increment(key, by), timeout
+
+    @ClerkMethod
+    def delete(self, key: bytes | str, *, timeout: float | None = None) -> Timed[bool]:
+        """Deletes `key`; returns whether it existed."""
+        return operations.delete(key), timeout
+
+    @ClerkMethod
+    def expire(
+        self, key: bytes | str, ttl: float | None, *, timeout: float | None = None
+    ) -> Timed[bool]:
+        """Lets `key` expire after `ttl` seconds; returns whether the key exists.
+
+        If `ttl` is None, the key does not expire any more. Then this returns whether the key exists
+        and would have expired.
+        """
+        return operations.expire(key, ttl), timeout
+
+    @ClerkMethod
+    def get(self, key: bytes | str, *, timeout: float | None = None) -> Timed[bytes]:
+        """Returns the value of `key`, or `b""` if there is no such key."""
+        return operations.get(key), timeout
+
+    @ClerkMethod
+    def get_or_none(self, key: bytes | str, *, timeout: float | None = None) -> Timed[bytes | None]:
+        """Returns the value of `key`, or None if there is no such key."""
+        return operations.get_or_none(key), timeout
+
+    @ClerkMethod
+    def exists(self, key: bytes | str, *, timeout: float | None = None) -> Timed[bool]:
+        """Returns whether `key` exists."""
+        return operations.exists(key), timeout
+
+    @ClerkMethod
+    def time_to_live(
+        self, key: bytes | str, *, timeout: float | None = None
+    ) -> Timed[float | None]:
+        """Returns in how many seconds `key` expires.
+
+        None if it never does, 0.0 if there is no such key.
+        """
+        return operations.time_to_live(key), timeout
+
+    @ClerkMethod
+    def run_script(
+        self,
+        source: bytes | str,
+        keys: Iterable[bytes | str] = (),
+        arguments: Iterable[bytes | str | float] = (),
+        *,
+        timeout: float | None = None,
+    ) -> Timed[ScriptResult]:
+        """Runs a Lua script once, at one instant, with these `KEYS` and `ARGV`.
+
+        Returns its result as bytes, an int, None, or a list of these.
+
+        Raises:
+            ScriptError: it does not compile, has failed, or has returned an error.
+        """
+        return run_script(source, keys, arguments), timeout
+
+    @overload
+    def scan(
+        self: "BaseClerk[Blocking]", prefix: bytes | str = b"", *, timeout: float | None = None
+    ) -> Iterator[bytes]: ...
+    @overload
+    def scan(
+        self: "BaseClerk[Async]", prefix: bytes | str = b"", *, timeout: float | None = None
+    ) -> AsyncIterator[bytes]: ...
+    def scan(
+        self, prefix: bytes | str = b"", *, timeout: float | None = None
+    ) -> Iterator[bytes] | AsyncIterator[bytes]:
+        """Yields all keys that begin with `prefix`, in no particular order.
+
+        The servers are asked for up to 1,000 keys at a time, and `timeout` is for each of these
+        reads. A key that exists all the time comes exactly once. One that is created or deleted
+        meanwhile comes once or not at all.
+        """
+        return self._mode(timeout).scan(operations.scan(prefix))

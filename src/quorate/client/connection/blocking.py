@@ -1,0 +1,156 @@
+"""A connection to one server, for a thread without an event loop."""
+
+import select
+import socket
+import ssl
+from collections import deque
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from quorate.client.connection.encryption import Encryption
+from quorate.runtime.net.tcp import SentBytes, drop_unacknowledged, keep_alive
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
+
+_REPLY_BYTES = 64 * 1024
+_STREAM_BYTES = 1024 * 1024
+
+
+class BlockingConnection:
+    """Sends commands and reads replies. After an `OSError` or `ProtocolError`, close it.
+
+    The methods of the first group wait. Those of the second never do: they are for a caller that
+    polls several connections.
+
+    Args:
+        connected: the socket.
+        server: `HOST:PORT`.
+        tls: None for plain text.
+        parser: chooses the types of statuses and errors.
+
+    Attributes:
+        timeout_s: the longest silence of the server while a method waits; None for no limit.
+    """
+
+    def __init__(
+        self,
+        connected: socket.socket,
+        server: str,
+        tls: ssl.SSLContext | None,
+        parser: ReplyParser | None = None,
+    ) -> None:
+        self.timeout_s: float | None = None
+        self._socket = connected
+        connected.setblocking(False)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep_alive(connected)
+        self._encryption = Encryption(server, tls)
+        self._parser = parser or ReplyParser()
+        self._outgoing = bytearray()
+        self._replies: deque[ReceivedReply] = deque()
+        self._sent = SentBytes(connected)
+        self._has_received = False
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def abort(self) -> None:
+        """Closes the connection, and drops the bytes that have not reached the server."""
+        drop_unacknowledged(self._socket)
+        self.close()
+
+    # ------------------------------------------------------------------ methods that wait
+
+    def shake_hands(self) -> None:
+        """Completes the TLS handshake, if there is one. The methods below need that."""
+        self.send([])
+        while self._encryption.is_in_handshake:
+            self._wait(select.POLLIN)
+            self._read(_REPLY_BYTES)  # no plain text comes before the first request
+            self._wait_until_sent()
+
+    def call(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
+        """Returns the reply to each command, errors included."""
+        self.send(commands)
+        return self.replies(len(commands))
+
+    def send(self, commands: Iterable[Sequence[bytes]]) -> None:
+        self.queue(commands)
+        self._wait_until_sent()
+
+    def replies(self, count: int) -> list[Any]:
+        """Returns the next replies."""
+        while len(self._replies) < count:
+            self._replies += self._parser.receive(self.receive(_REPLY_BYTES))
+        return [self._replies.popleft() for _ in range(count)]
+
+    def receive(self, max_bytes: int = _STREAM_BYTES) -> bytes:
+        """Returns the next plain text, unparsed."""
+        plain = b""
+        while not plain:
+            self._wait(select.POLLIN)
+            plain = self._read(max_bytes)
+        return plain
+
+    def _wait_until_sent(self) -> None:
+        self.flush()
+        while self._outgoing:
+            self._wait(select.POLLOUT)
+            self.flush()
+
+    def _wait(self, events: int) -> None:
+        if self.fileno() < 0:
+            raise ConnectionAbortedError("the connection is closed")
+        poll = select.poll()
+        poll.register(self, events)
+        if not poll.poll(None if self.timeout_s is None else self.timeout_s * 1000):
+            in_handshake = self._encryption.is_in_handshake
+            raise TimeoutError("the TLS handshake timed out" if in_handshake else "timed out")
+
+    # ------------------------------------------------------------------ methods that never wait
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    @property
+    def awaited_events(self) -> int:
+        """What to poll for."""
+        return select.POLLIN | select.POLLOUT if self._outgoing else select.POLLIN
+
+    def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
+        """Adds commands for `flush` to send."""
+        self._add(self._encryption.send(encode_commands(commands)))
+
+    def flush(self) -> None:
+        """Sends as many of the queued bytes as the socket accepts."""
+        try:
+            while self._outgoing:
+                del self._outgoing[: self._socket.send(self._outgoing)]
+        except BlockingIOError:
+            pass
+
+    def collect(self, replies: list[ReceivedReply]) -> None:
+        """Appends the replies that have arrived; those before a failure stay in the list."""
+        try:
+            while True:
+                replies += self._parser.receive(self._read(_REPLY_BYTES))
+        except BlockingIOError:
+            pass
+
+    def take_progress(self) -> bool:
+        """Returns whether bytes have moved, in either direction, since the last call."""
+        has_received, self._has_received = self._has_received, False
+        return self._sent.have_moved(waiting=len(self._outgoing)) or has_received
+
+    def _read(self, max_bytes: int) -> bytes:
+        data = self._socket.recv(max_bytes)
+        if not data:
+            raise ConnectionResetError("it has closed the connection")
+        self._has_received = True
+        plain, answer = self._encryption.receive(data)
+        if answer:
+            self._add(answer)
+        return plain
+
+    def _add(self, data: bytes) -> None:
+        self._outgoing += data
+        self._sent.add(len(data))
