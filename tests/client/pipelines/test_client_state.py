@@ -7,8 +7,8 @@ import redis
 from tests.node.cluster import SECOND, Cluster
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
+from quorate.client.core.errors import is_busy
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.failover import is_busy
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult
 from quorate.replica.settings import SessionLimits, SnapshotSettings

@@ -76,7 +76,7 @@ class ClusterSearch:
             nodes may announce addresses that lead elsewhere from here.
 
     Attributes:
-        pin: see above.
+        pin: shared with the client's other searches.
     """
 
     def __init__(self, pin: ClusterPin, given: Collection[str]) -> None:

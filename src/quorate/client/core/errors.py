@@ -1,4 +1,4 @@
-"""The exceptions that a call of a Clerk can raise, and the protocol's error codes behind them.
+"""The exceptions that a call of a client can raise, and the protocol's error codes behind them.
 
 Every exception says whether the operation was executed: after a `NotExecutedError` it was not and
 never will be; after an `OutcomeUnknownError` it was executed once or not at all, and the client
@@ -103,7 +103,7 @@ class SessionMisusedError(OutcomeUnknownError):
 
 
 class Meaning(enum.Enum):
-    """What an error code says about the request that it answers, and what the Clerk does next.
+    """What an error code says about the request that it answers, and what the client does next.
 
     "Not executed" means that this sending of the request has not been executed and never will be.
     """
@@ -142,6 +142,15 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "UNAVAILABLE": (Meaning.UNKNOWN, UnavailableError),  # answers reads only
 }
 
+_BUSY = (
+    "UNAVAILABLE the read",
+    "UNAVAILABLE invalid username",
+    "NOTLEADER ",
+    "NOTEXECUTED it",
+    "TRYAGAIN too many",
+    "too many failed logins",  # redis-py may have removed TRYAGAIN
+)
+"""The beginnings of these errors. A code alone may also be that of a script's error."""
 _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
 """The Clerk sends only what the latest level has, so an earlier level is the cause of these."""
 _TOO_LARGE = tuple(
@@ -174,6 +183,19 @@ def access_error_of(reply: object) -> type[AccessError] | None:
         return TlsError
     exception = exception_of(reply.code)
     return exception if issubclass(exception, AccessError) else None
+
+
+def is_busy(reply: object) -> bool:
+    """Whether a node has not executed a command that another node, or a later attempt, may."""
+    return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
+
+
+def code_of(reply: object) -> str:
+    """Returns the code of an error; redis-py removes `ERR` and other codes that it knows."""
+    if not isinstance(reply, Exception):
+        return ""
+    word = str(reply).partition(" ")[0]
+    return word if word.isalpha() and word.isupper() else "ERR"
 
 
 def meaning_of(code: str) -> Meaning:

@@ -20,6 +20,7 @@ import random
 from collections.abc import Collection, Sequence
 
 from quorate.client.core.backoff import Backoff
+from quorate.client.core.server_list import ServerList, joined, round_from
 from quorate.client.core.settings import ClerkSettings
 
 MAX_RESUMPTIONS = 10
@@ -47,10 +48,7 @@ class ServerChoice:
     """
 
     def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
-        assert seeds, "parse_servers refuses an empty list"
-        self._seeds = tuple(seeds)
-        self._learned: tuple[str, ...] = ()
-        self._learned_as_of = 0
+        self._list = ServerList(seeds)
         self._last = ""  # the server tried last
         self._tried: set[str] = set()  # in this round, in which each server has one turn
         self._unreachable: set[str] = set()  # of the seeds and learned ones, when last tried
@@ -66,18 +64,18 @@ class ServerChoice:
     @property
     def known(self) -> tuple[str, ...]:
         """All servers that have a turn if none serves."""
-        return tuple(dict.fromkeys(self._learned + self._seeds))
+        return joined(self._list.members, self._list.given)
 
     @property
     def seeds(self) -> tuple[str, ...]:
-        return self._seeds
+        return self._list.given
 
     # ------------------------------------------------------------------ answers of servers
 
     def forget_cluster(self) -> None:
         """Forgets the list of servers, because another cluster takes over."""
-        self._learned, self._learned_as_of = (), 0
-        self._unreachable &= {*self._seeds}
+        self._list.set_members((), as_of=0)
+        self._unreachable &= {*self._list.given}
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
         """Notes which server leads.
@@ -108,12 +106,12 @@ class ServerChoice:
         Returns:
             Whether to leave the server that was asked, because it is no longer on the list.
         """
-        is_newer = as_of > self._learned_as_of or not self._is_any_reachable(self._learned)
+        is_newer = as_of > self._list.as_of or not self._is_any_reachable(self._list.members)
         if not servers or not is_newer:
             return False
-        is_removed = at in self._learned and at not in servers
-        self._learned, self._learned_as_of = servers, as_of
-        self._unreachable &= {*servers, *self._seeds}
+        is_removed = at in self._list.members and at not in servers
+        self._list.set_members(servers, as_of=as_of)
+        self._unreachable &= {*servers, *self._list.given}
         return is_removed
 
     # ------------------------------------------------------------------ results of connecting
@@ -124,7 +122,7 @@ class ServerChoice:
 
     def mark_unreachable(self, server: str) -> None:
         """Notes that the server could not be connected to, or did not answer."""
-        if server in self._learned or server in self._seeds:
+        if server in self.known:
             self._unreachable.add(server)
 
     def mark_failed(self) -> None:
@@ -197,13 +195,11 @@ class ServerChoice:
         return self._backoff.next_us()
 
     def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Aim] | None:
-        servers = self._learned
+        servers = self._list.members
         # Servers that do not know yet that they were removed can be reached, but never serve.
         if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
             servers = self.known
-        if self._last in servers:
-            following = servers.index(self._last) + 1
-            servers = servers[following:] + servers[:following]
+        servers = round_from(servers, self._last, skip=1)
         servers = tuple(server for server in servers if server not in attempted)
         # A server that fails each time but answers first must not keep the Clerk from slower ones:
         # it gets another turn only after all others.

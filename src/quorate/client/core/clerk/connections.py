@@ -45,9 +45,9 @@ from quorate.client.core.errors import (
     TlsError,
     access_error_of,
 )
+from quorate.client.core.server_list import address_or_none, addresses_in
 from quorate.client.core.servers import Aim, ServerChoice
 from quorate.client.core.settings import ClerkSettings
-from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
@@ -302,7 +302,7 @@ class ServerConnections:
         self._servers.mark_reachable(link.server)
         may_be_working = refusal.code == "UNKNOWN" and isinstance(request, WriteCall | Fence)
         if refusal.code == "NOTLEADER":
-            self._servers.learn_leader(_address_or_none(refusal.text), at=link.server)
+            self._servers.learn_leader(address_or_none(refusal.text), at=link.server)
         elif may_be_working and link is self._current:
             self._servers.prefer_to_resume(link.server)
         self._mark_failed(link, str(refusal))
@@ -546,22 +546,13 @@ class ServerConnections:
 
 def _leader_in(reply: ReceivedReply) -> str | None:
     """Returns the address in a reply to `LEADER_QUERY`; None if it holds no valid one."""
-    return _address_or_none(reply.decode(errors="replace")) if isinstance(reply, bytes) else None
+    return address_or_none(reply.decode(errors="replace")) if isinstance(reply, bytes) else None
 
 
 def _servers_in(reply: ReceivedReply) -> tuple[int, tuple[str, ...]]:
     """Returns the index and the valid addresses in a reply to `SERVERS_QUERY`."""
     match reply:
         case [int(as_of), *addresses]:
-            texts = [a.decode(errors="replace") for a in addresses if isinstance(a, bytes)]
-            return as_of, tuple(dict.fromkeys(filter(_address_or_none, texts)))
+            return as_of, addresses_in(addresses)
         case _:
             return 0, ()
-
-
-def _address_or_none(text: str) -> str | None:
-    try:
-        parse_address(text)
-    except ValueError:
-        return None
-    return text

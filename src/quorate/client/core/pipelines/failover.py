@@ -4,7 +4,7 @@ import random
 
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
-from quorate.client.core.errors import NotExecutedError
+from quorate.client.core.errors import NotExecutedError, is_busy
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import (
     Connect,
@@ -15,6 +15,7 @@ from quorate.client.core.pipelines.steps import (
     Steps,
     Words,
 )
+from quorate.client.core.server_list import addresses_in
 from quorate.protocol.levels import Since
 from quorate.wire.cluster_identity import (
     IDENTITY_COMMAND,
@@ -27,15 +28,6 @@ MAX_PAUSE_US = 250_000
 MEMBERS_INTERVAL_US = 5_000_000
 """How often the members are asked for while calls are made."""
 
-_BUSY = (
-    "UNAVAILABLE the read",
-    "UNAVAILABLE invalid username",
-    "NOTLEADER ",
-    "NOTEXECUTED it",
-    "TRYAGAIN too many",
-    "too many failed logins",  # redis-py may have removed TRYAGAIN
-)
-"""With more than their codes, which the error of a script may have too."""
 _TOO_OLD = (
     f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
     "nodes, and run `quorate member raise-level`"
@@ -52,11 +44,6 @@ class NoRouteError(Exception):
     def __init__(self, text: str, refusal: Exception | None = None) -> None:
         super().__init__(text)
         self.refusal = refusal
-
-
-def is_busy(reply: object) -> bool:
-    """Whether a node has not executed a command that another node, or a later attempt, may."""
-    return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
 
 
 class Failover:
@@ -129,7 +116,7 @@ class Failover:
         while self._address is None or self.moves != self._pin.moves:
             yield from self._connect()
 
-    def move_on(self, trouble: object) -> Steps[None]:
+    def move_on(self, cause: object) -> Steps[None]:
         """Leaves the present node, and pauses.
 
         Raises:
@@ -141,12 +128,12 @@ class Failover:
         self._address = None
         if (error := self._search.take_error(self._cluster.addresses(), self.now)) is not None:
             raise NoRouteError(str(error), error)
-        self._check_time(trouble)
+        self._check_time(cause)
         yield from self._step(Pause(self._backoff.next_us()))
 
-    def _check_time(self, trouble: object, refusal: Exception | None = None) -> None:
+    def _check_time(self, cause: object, refusal: Exception | None = None) -> None:
         if self._timeout_us is not None and self.now - self._progress_at >= self._timeout_us:
-            text = f"no node has served for {self._timeout_us / 1e6:g} s; last: {trouble}"
+            text = f"no node has served for {self._timeout_us / 1e6:g} s; last: {cause}"
             raise NoRouteError(text, refusal)
 
     def _step(self, step: Step) -> Steps[StepResult]:
@@ -217,7 +204,6 @@ class Failover:
                 # If the pin has just moved, here or in another thread, `link` connects again.
                 self.moves = moves
                 _, self.user, index, *members = replies[-1]
-                members = [each.decode() for each in members]
-                self._cluster.learn(address, answer.cluster, index, members)
+                self._cluster.learn(address, answer.cluster, index, addresses_in(members))
                 return
         greeting.failure = NotExecutedError(f"{address}: {objection}")

@@ -8,6 +8,7 @@ from collections import deque
 
 import msgspec
 
+from quorate.client.core.server_list import ServerList, joined, round_from
 from quorate.wire.cluster_identity import ClusterIdentity
 
 MAX_IDLE_SESSIONS = 10_000
@@ -21,7 +22,7 @@ class BatchSession(msgspec.Struct):
 
     Attributes:
         id: from the cluster.
-        token: random. A cluster that was founded anew gives the same ids to other clients.
+        token: random. A cluster that was founded again gives the same ids to other clients.
         used_at: when its last batch began, in microseconds.
         next_seq: the first number that no command has got.
     """
@@ -61,14 +62,11 @@ class KnownCluster:
         self.found_at: tuple[str, ...] = ()
         self._idle: dict[bytes, IdleSessions] = {}
         self._process = 0
-        self._members: tuple[int, list[str]] = (0, [])
+        self._list = ServerList(given)
 
-    def addresses(self) -> list[str]:
+    def addresses(self) -> tuple[str, ...]:
         """Returns all addresses in the order in which to try them."""
-        known = list(dict.fromkeys([*self.given, *self._members[1]]))
-        preferred = self.preferred
-        first = known.index(preferred) if preferred in known else 0
-        return known[first:] + known[:first]
+        return round_from(joined(self.given, self._list.members), self.preferred)
 
     def avoid(self, address: str) -> None:
         """Prefers the next address, if this one was preferred."""
@@ -76,12 +74,14 @@ class KnownCluster:
         if first == address and others:
             self.preferred = others[0]
 
-    def learn(self, address: str, cluster: ClusterIdentity, index: int, members: list[str]) -> None:
-        """Takes in the greeting of a node that a client uses."""
+    def learn(
+        self, address: str, cluster: ClusterIdentity, index: int, members: tuple[str, ...]
+    ) -> None:
+        """Handles the greeting of a node that a client uses."""
         known = self.identity
-        if known is None or not known.matches(cluster) or index >= self._members[0]:
-            self._members = (index, members)
-        self.found_at = (address, *self._members[1])
+        if known is None or not known.matches(cluster) or index >= self._list.as_of:
+            self._list.set_members(members, as_of=index)
+        self.found_at = (address, *self._list.members)
         self.identity, self.preferred = cluster, address
 
     def idle_sessions(self, user: bytes) -> IdleSessions:

@@ -9,9 +9,11 @@ from quorate.client.core.errors import (
     OutcomeUnknownError,
     ReplyLostError,
     SessionExpiredError,
+    code_of,
+    is_busy,
     meaning_of,
 )
-from quorate.client.core.pipelines.failover import Failover, NoRouteError, is_busy
+from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import BatchSession, KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
 from quorate.protocol.integers import MAX_TOKEN
@@ -66,18 +68,18 @@ class Sender:
         replies: list[Any] = []
         while True:
             result = yield from self._exchange(commands[len(replies) :])
-            trouble = result.failure
+            cause = result.failure
             for reply in result.replies:
                 if is_busy(reply):
-                    trouble = reply
+                    cause = reply
                     break
                 replies.append(reply)
                 self._failover.note_progress()
-            if trouble is None:
+            if cause is None:
                 return replies
             if result.is_refusal:
-                raise NoRouteError(str(trouble), trouble)
-            yield from self._failover.move_on(trouble)
+                raise NoRouteError(str(cause), cause)
+            yield from self._failover.move_on(cause)
 
     def send_once(self, arguments: Words) -> Steps[Any]:
         """Sends a change that no session can carry; again only if it was not executed."""
@@ -86,7 +88,7 @@ class Sender:
             reply = result.failure or result.replies[0]
             if result.is_refusal:
                 raise NoRouteError(str(reply), reply)
-            if (result.failure and result.is_sent) or _code(reply) == "UNKNOWN":
+            if (result.failure and result.is_sent) or code_of(reply) == "UNKNOWN":
                 raise OutcomeUnknownError(f"{_UNKNOWN} ({reply})")
             if result.failure is None and not is_busy(reply):
                 self._has_written = True
@@ -155,7 +157,7 @@ class Sender:
                 self._has_written, self._is_in_doubt = True, len(replies) < len(commands)
                 self._failover.note_write()
                 continue
-            code = _code(reply)
+            code = code_of(reply)
             match meaning_of(code):
                 case Meaning.SESSION_EXPIRED:
                     return None
@@ -169,11 +171,3 @@ class Sender:
                     self._is_in_doubt |= meaning is Meaning.UNKNOWN
                     yield from self._failover.move_on(reply)
         return replies
-
-
-def _code(reply: object) -> str:
-    """Returns the code of an error; redis-py removes `ERR` and other codes that it knows."""
-    if not isinstance(reply, Exception):
-        return ""
-    word = str(reply).partition(" ")[0]
-    return word if word.isalpha() and word.isupper() else "ERR"
