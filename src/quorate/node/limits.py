@@ -3,7 +3,7 @@
 import msgspec
 
 from quorate.protocol.levels import Since
-from quorate.raft.settings import convert_numbers
+from quorate.protocol.number_fields import convert_numbers
 from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
 
 

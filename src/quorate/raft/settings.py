@@ -1,8 +1,8 @@
 """The settings of Raft: timeouts, options of the algorithm, and limits."""
 
-import sys
-
 import msgspec
+
+from quorate.protocol.number_fields import convert_numbers
 
 SLOWEST_DISK_BYTES_PER_US = 4
 """A large entry has this much more time to reach a follower's disk before it counts as lost.
@@ -16,14 +16,6 @@ LEAST_HANDLING_BYTES_PER_US = 64
 
 SPARE_DELAY_US = 10_000
 """The `spare_delay_us` of a server: longer than a commit takes under load, on a local network."""
-
-
-def convert_numbers(settings: msgspec.Struct) -> None:
-    """Gives numbers such as `5e6` the type of their field; the compiled core accepts no other."""
-    for name, kind in type(settings).__annotations__.items():
-        value = getattr(settings, name)
-        if kind in {int, bool} and isinstance(value, int | float) and type(value) is not kind:
-            msgspec.structs.force_setattr(settings, name, kind(min(value, sys.maxsize)))
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):

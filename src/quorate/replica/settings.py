@@ -2,8 +2,8 @@
 
 import msgspec
 
+from quorate.protocol.number_fields import convert_numbers
 from quorate.raft.configuration import NodeId
-from quorate.raft.settings import convert_numbers
 
 NEVER = -1
 """As `max_raft_state`: take snapshots on request only."""

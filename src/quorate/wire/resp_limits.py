@@ -2,7 +2,7 @@
 
 import msgspec
 
-from quorate.raft.settings import convert_numbers
+from quorate.protocol.number_fields import convert_numbers
 from quorate.wire.resp_patterns import (
     SMALL_BULK_BYTES,
     SMALL_REQUEST_ARGUMENTS,
