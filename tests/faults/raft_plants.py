@@ -3,9 +3,9 @@
 import msgspec
 
 from quorate.raft import core
-from quorate.raft.acceptance import Acceptance
 from quorate.raft.configuration import Configuration
 from quorate.raft.core import Raft
+from quorate.raft.follower.acceptance import Acceptance
 from quorate.raft.leader.leader import Leader
 from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.log import RaftLog

@@ -7,10 +7,10 @@ import msgspec
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.results import NOT_EXECUTED
 from quorate.raft.core import Raft
+from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.messages import PreVote, PreVoteAnswer
 from quorate.raft.ready import LogWrite
-from quorate.raft.remote import RemoteCalls
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.storage.errors import DiskFullError

@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from quorate.kv.data.hashed_dict import Walk
-from quorate.raft import incoming
 from quorate.raft.core import Raft
 from quorate.raft.delivery import Delivery
+from quorate.raft.follower import incoming
 from quorate.raft.log import RaftLog
 from quorate.raft.persistence import Persistence
 from quorate.raft.snapshot import LogStart

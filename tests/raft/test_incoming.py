@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.raft.configuration import NodeId, configuration_of
-from quorate.raft.incoming import IncomingSnapshot
+from quorate.raft.follower.incoming import IncomingSnapshot
 from quorate.raft.messages import InstallSnapshot
 from quorate.raft.snapshot import SnapshotMetadata
 

@@ -6,11 +6,11 @@ import pytest
 from tests.raft.cluster import durable_state
 
 from quorate.raft.configuration import NodeId
+from quorate.raft.follower.remote import MAX_FORWARD_BACKOFF, RemoteCalls
 from quorate.raft.messages import Forward, ForwardAnswer, ReadIndex, ReadIndexAnswer
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
 from quorate.raft.ready import ForwardAnswered, ForwardLost, ForwardRefused, ReadyRead
-from quorate.raft.remote import MAX_FORWARD_BACKOFF, RemoteCalls
 from quorate.raft.settings import Settings
 
 LEADER, OTHER = NodeId(2), NodeId(3)

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from quorate.archive.archive import Archive
 from quorate.archive.errors import DamageError
+from quorate.archive.gaps import Runs
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.piece_file import PieceContents
 from quorate.archive.replay import Replay
-from quorate.archive.runs import Runs
 
 ReadPiece = Callable[[Piece], PieceContents | DamageError]
 ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | DamageError, None, None]]

@@ -9,8 +9,8 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from quorate.archive.archive import Archive
+from quorate.archive.gaps import Runs, runs_of
 from quorate.archive.names import ArchivedSnapshot, Piece
-from quorate.archive.runs import Runs, runs_of
 
 MAX_PIECES_PER_SNAPSHOT = 10_000
 """After this many pieces the archive gets a snapshot, however small they are: each is a request

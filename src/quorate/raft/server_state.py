@@ -8,18 +8,18 @@ import random
 
 from mypy_extensions import mypyc_attr
 
-from quorate.raft.acceptance import Acceptance
 from quorate.raft.clock import ClusterClock
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.delivery import Delivery
 from quorate.raft.entry import Entry
-from quorate.raft.incoming import IncomingSnapshot
+from quorate.raft.follower.acceptance import Acceptance
+from quorate.raft.follower.incoming import IncomingSnapshot
+from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.leader import Leader
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
 from quorate.raft.ready import Acknowledged, DurableState, Events, FollowerState
 from quorate.raft.records import TransferProgress
-from quorate.raft.remote import RemoteCalls
 from quorate.raft.roles import Candidate, Follower, PreCandidate
 from quorate.raft.settings import Settings
 from quorate.raft.snapshot import LogStart, SnapshotMetadata

@@ -9,7 +9,6 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.leader.catching_up import CatchingUp
-from quorate.raft.leader.leadership_transfer import LeadershipTransfer
 from quorate.raft.leader.progress import Progress
 from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.leader.snapshot_transfer import (
@@ -37,6 +36,25 @@ STANDSTILL_TIMEOUTS = MAX_PATIENCE * MAX_REMEMBERED_PIECES
 
 An answer to a piece of a snapshot that takes longer does not count anyway.
 """
+
+
+class LeadershipTransfer:
+    """A handover of leadership that is in progress (dissertation §3.10).
+
+    The leader accepts no more proposals, waits until the other server's log equals its own, and
+    tells that server to stand for election at once. If there is no new leader within an election
+    timeout, it keeps leading.
+
+    Attributes:
+        to: the next leader.
+        expires_at: when the transfer times out, in microseconds.
+        is_sent: the next leader was told to stand.
+    """
+
+    def __init__(self, to: NodeId, *, expires_at: int) -> None:
+        self.to = to
+        self.expires_at = expires_at
+        self.is_sent = False
 
 
 class Leader:

@@ -15,10 +15,11 @@ from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
 from quorate.node.requests.own_session import OwnSession
 from quorate.raft import core
-from quorate.raft.acceptance import Acceptance
 from quorate.raft.configuration import ChangeRefusal
 from quorate.raft.core import Raft
-from quorate.raft.incoming import IncomingSnapshot
+from quorate.raft.follower.acceptance import Acceptance
+from quorate.raft.follower.incoming import IncomingSnapshot
+from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.leader import Leader
 from quorate.raft.leader.progress import Progress
 from quorate.raft.leader.reads import ReadRounds
@@ -26,7 +27,6 @@ from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.leader.spares import Spares
 from quorate.raft.log import RaftLog
 from quorate.raft.persistence import Persistence
-from quorate.raft.remote import RemoteCalls
 from quorate.raft.votes import Votes
 from quorate.replica.replica import Replica
 from quorate.replica.sessions import SessionTable
