@@ -134,7 +134,7 @@ def conflict_answered_with_success(patches):
 
 
 def late_request_truncates_log(patches):
-    take_in = Acceptance._take_in
+    take_in = Acceptance._store
 
     def exactly(self, entries, *, commit_index):
         take_in(self, entries, commit_index=commit_index)
@@ -142,7 +142,7 @@ def late_request_truncates_log(patches):
         if 0 < last < self._log.last_index:
             self._persistence.truncate_from(last + 1)
 
-    patches.setattr(Acceptance, "_take_in", exactly)
+    patches.setattr(Acceptance, "_store", exactly)
 
 
 # ---------------------------------------------------------------------- reads

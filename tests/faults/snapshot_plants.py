@@ -125,7 +125,7 @@ def _without_directory_sync(patches, owner, name):
 
 
 def snapshot_name_not_synced(patches):
-    _without_directory_sync(patches, Snapshots, "_count")
+    _without_directory_sync(patches, Snapshots, "_make_newest")
 
 
 def old_snapshot_removed_too_early(patches):
@@ -190,18 +190,18 @@ def segments_removed_too_early(patches):
 
 
 def restart_keeps_replaced_entries(patches):
-    behind = restart._behind
+    behind = restart._empty_log_after
 
     def keeping(log, end):
         kept = behind(log, end)
         rest = tuple(entry for entry in log.entries if entry.index > end.index)
         return LogContents(kept.term, kept.voted_for, kept.start, rest)
 
-    patches.setattr(restart, "_behind", keeping)
+    patches.setattr(restart, "_empty_log_after", keeping)
 
 
 def restart_ignores_snapshot(patches):
-    patches.setattr(restart, "_behind", lambda log, _end: log)
+    patches.setattr(restart, "_empty_log_after", lambda log, _end: log)
 
 
 # ---------------------------------------------------------------------- from the leader
@@ -219,7 +219,7 @@ def older_snapshot_installed(patches):
             self._persistence.compact(snapshot, size)
 
     patches.setattr(Delivery, "install", install)
-    patches.setattr(Raft, "_take_over", take_over)
+    patches.setattr(Raft, "_install_snapshot", take_over)
 
 
 def pieces_of_snapshots_mixed(patches):

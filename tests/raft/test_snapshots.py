@@ -15,7 +15,7 @@ from tests.raft.cluster import Cluster, Server, durable_state
 from quorate.raft.configuration import NodeId, configuration_of
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
-from quorate.raft.leader.snapshot_transfer import MAX_PATIENCE, STUCK_AFTER_REPEATS
+from quorate.raft.leader.snapshot_transfer import MAX_BACKOFF, STUCK_AFTER_REPEATS
 from quorate.raft.log import MAX_FREED_ENTRIES
 from quorate.raft.messages import (
     AppendEntries,
@@ -337,7 +337,7 @@ def test_one_piece_at_a_time():
     lag(leader, 2)
     leader.receive(2, written(leader.take_one(InstallSnapshot, to=2)))
     again = second = leader.take_one(InstallSnapshot, to=2)
-    for patience in (1, 2, MAX_PATIENCE, MAX_PATIENCE):
+    for patience in (1, 2, MAX_BACKOFF, MAX_BACKOFF):
         leader.elapse(patience * RETRY - 1)
         assert leader.take(InstallSnapshot, to=2) == []
         leader.elapse(1)
@@ -346,7 +346,7 @@ def test_one_piece_at_a_time():
         assert (again.offset, again.data) == (second.offset, second.data)
     leader.receive(2, written(again))
     assert leader.take_one(InstallSnapshot, to=2).offset == 16
-    leader.elapse(MAX_PATIENCE * RETRY)
+    leader.elapse(MAX_BACKOFF * RETRY)
     assert leader.take_one(InstallSnapshot, to=2).offset == 16
 
 
@@ -366,7 +366,7 @@ def test_stuck_piece_changes_snapshot():
     for number in range(1 + STUCK_AFTER_REPEATS):
         request = leader.take_one(InstallSnapshot, to=2)
         sent.append((request.snapshot.index, request.offset))
-        leader.elapse(min(2**number, MAX_PATIENCE) * RETRY)
+        leader.elapse(min(2**number, MAX_BACKOFF) * RETRY)
     assert sent == [(10, 8)] * (1 + STUCK_AFTER_REPEATS)
     request = leader.take_one(InstallSnapshot, to=2)
     assert (request.snapshot.index, request.offset) == (13, 0)
@@ -524,7 +524,7 @@ def test_discarded_snapshot_is_checked():
     assert (chunk.request.offset, chunk.is_doubted) == (0, True)
     leader.receive(2, written(leader.take_one(InstallSnapshot, to=2)))
     leader.take(InstallSnapshot, to=2)
-    leader.now += MAX_PATIENCE * RETRY
+    leader.now += MAX_BACKOFF * RETRY
     (chunk,) = leader.step()[1].chunks
     assert (chunk.request.offset, chunk.is_doubted) == (8, False)
 

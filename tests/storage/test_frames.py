@@ -12,7 +12,7 @@ from quorate.storage.frames import (
     CleanEnd,
     Damage,
     Frame,
-    Scan,
+    FrameScan,
     TornTail,
     encode_frame,
     encode_large_frame,
@@ -46,7 +46,7 @@ def file_of(*contents: bytes, size: int = FILE_SIZE) -> bytes:
     return bytes(data.ljust(size, b"\0"))
 
 
-def contents_of(found: Scan) -> list[bytes]:
+def contents_of(found: FrameScan) -> list[bytes]:
     return [frame.contents for frame in found.frames]
 
 
@@ -87,7 +87,7 @@ def test_header_lies_in_one_sector(contents):
 
 @pytest.mark.parametrize("data", [b"", b"\0", bytes(511), bytes(5000)])
 def test_empty_file_has_a_clean_end(data):
-    assert scan_frames(data) == Scan((), CleanEnd(0))
+    assert scan_frames(data) == FrameScan((), CleanEnd(0))
 
 
 def test_file_without_zeros_at_its_end():
@@ -103,7 +103,7 @@ def test_first_frame_has_any_number():
 def test_gap_in_the_numbers_is_damage():
     first = encode_frame(b"x", sequence=77, offset=0)
     data = first + encode_frame(b"y", sequence=79, offset=len(first))
-    assert scan_frames(data) == Scan(
+    assert scan_frames(data) == FrameScan(
         (Frame(0, 77, b"x"),), Damage(len(first), "this is frame 79 where 78 should be")
     )
 
@@ -201,7 +201,7 @@ def test_lost_header_before_a_frame():
     data = file_of(b"first".ljust(600, b"x"), b"second".ljust(600, b"x"), b"third")
     frames = scan_frames(data).frames
     header_sector = sectors_of(frames[1])[0]
-    assert scan_frames(blank(data, header_sector)) == Scan(
+    assert scan_frames(blank(data, header_sector)) == FrameScan(
         frames[:1],
         Damage(
             frames[1].offset,

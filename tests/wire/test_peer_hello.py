@@ -15,7 +15,7 @@ from quorate.wire.peer_hello import (
     MAX_HELLO_BYTES,
     PROTOCOL_VERSION,
     Hello,
-    Refusal,
+    PeerRefusal,
     decode_hello,
     decode_refusal,
     encode_hello,
@@ -310,10 +310,10 @@ def test_who_answers_in_place_of_another_is_refused() -> None:
 def test_what_a_later_version_appended_is_ignored() -> None:
     body = msgspec.msgpack.encode([*msgspec.to_builtins(THEM), "new", [[1]]])
     assert decode_hello(body) == THEM
-    assert decode_refusal(msgspec.msgpack.encode(["why", True, False, False, 3])) == Refusal(
+    assert decode_refusal(msgspec.msgpack.encode(["why", True, False, False, 3])) == PeerRefusal(
         "why", was_removed=True
     )
-    assert decode_refusal(msgspec.msgpack.encode(["why"])) == Refusal("why")
+    assert decode_refusal(msgspec.msgpack.encode(["why"])) == PeerRefusal("why")
 
 
 def test_the_version_is_the_first_field() -> None:
@@ -321,7 +321,7 @@ def test_the_version_is_the_first_field() -> None:
 
 
 def test_a_reason_that_is_too_long_is_cut_short() -> None:
-    body = encode_refusal(Refusal("\U0001f600" * 5000, was_removed=True))
+    body = encode_refusal(PeerRefusal("\U0001f600" * 5000, was_removed=True))
     assert decode_refusal(body).was_removed
     assert len(body) <= MAX_HELLO_BYTES
     assert decode_refusal(body).reason.startswith("\U0001f600" * 900)

@@ -23,7 +23,7 @@ from quorate.storage.disk import Disk, read_file, replace_file
 FILE_NAME = "archived.json"
 MAX_GAPS = 16
 """Of more gaps, the latest ones are remembered."""
-_LEAST_KEEP_MS = 86_400_000
+_MIN_KEEP_MS = 86_400_000
 """Another node may have the lowest `--archive-keep-days`."""
 
 
@@ -103,7 +103,7 @@ def _missing_witnesses(
     """Returns those that are gone, unless `--archive-keep-days` may have removed them."""
     missing = [witness for witness in witnesses if not archive.has(witness.name)]
     snapshots = archive.snapshots() if missing else []
-    age_ms = min(keep_ms or _LEAST_KEEP_MS, _LEAST_KEEP_MS)
+    age_ms = min(keep_ms or _MIN_KEEP_MS, _MIN_KEEP_MS)
     old = [each.last for each in snapshots if each.date_ms <= snapshots[-1].date_ms - age_ms]
     return tuple(witness for witness in missing if witness.last > max(old, default=0))
 

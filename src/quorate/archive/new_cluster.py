@@ -22,7 +22,7 @@ from quorate.storage.snapshots import SnapshotPart, Snapshots, named_snapshots
 from quorate.storage.users_file import save_users
 from quorate.storage.wal import WriteAheadLog
 
-_LEAST_JUMP = 10**9
+_MIN_INDEX_JUMP = 10**9
 """For a clock that is behind, and for a cluster that was itself restored a moment ago."""
 _FIRST_TERM = 1
 _SECTIONS_PER_PART = 16
@@ -65,8 +65,8 @@ def write_new_cluster(
     state = replay.state
     date_us = date_ms // 1000 * 1_000_000
     index = date_us
-    if index < replay.index + _LEAST_JUMP:  # the date still keeps two such restores apart
-        index = replay.index + _LEAST_JUMP + date_us % _LEAST_JUMP
+    if index < replay.index + _MIN_INDEX_JUMP:  # the date still keeps two such restores apart
+        index = replay.index + _MIN_INDEX_JUMP + date_us % _MIN_INDEX_JUMP
     state.begin_new_history(index=index, term=_FIRST_TERM)
     write_snapshot(disk, replay, Configuration(voters=(member,)))
     if replay.machine.users.index:  # else a node would need no login until it has read the snapshot

@@ -86,15 +86,15 @@ class NodeData:
         commands = [c for each in operations if isinstance(each, Submission) for c in each.commands]
         return commands[place.position - 1] if place.position <= len(commands) else None
 
-    def locate(self, moment: PointInTime, *, clock_ms: int) -> tuple[PointInTime, tuple[str, ...]]:
+    def locate(self, point: PointInTime, *, clock_ms: int) -> tuple[PointInTime, tuple[str, ...]]:
         """Returns the moment to `replay` for one that an operator gave, and remarks on it.
 
         Raises:
             NoSuchPointInTimeError: it is a date that does not stand for one state.
         """
-        if moment.date_ms is None:
-            return moment, ()
-        search = DateSearch(moment.date_ms)
+        if point.date_ms is None:
+            return point, ()
+        search = DateSearch(point.date_ms)
         if self.snapshot_index and not self._has_whole_log:
             location = self._disk.location(self._snapshot_name)
             with closing(self._disk.open(self._snapshot_name)) as file:
@@ -103,7 +103,7 @@ class NodeData:
             if entry.index > search.index:
                 search.add_entry(entry, {})
         found = search.conclude(self.location, clock_ms=clock_ms)
-        return moment if found.index is None else PointInTime(index=found.index), found.remarks
+        return point if found.index is None else PointInTime(index=found.index), found.remarks
 
     @property
     def _has_whole_log(self) -> bool:
@@ -113,9 +113,7 @@ class NodeData:
     def _snapshot_name(self) -> str:
         return snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
 
-    def replay(
-        self, moment: PointInTime = LATEST, interceptor: Interceptor | None = None
-    ) -> Replay:
+    def replay(self, point: PointInTime = LATEST, interceptor: Interceptor | None = None) -> Replay:
         """Returns the state at a moment.
 
         Raises:
@@ -123,45 +121,45 @@ class NodeData:
             ApplyError: a command has failed.
             ArchiveError: the snapshot cannot be read.
         """
-        until = self.last_index if moment.index is None else moment.index
+        until = self.last_index if point.index is None else point.index
         if not 0 < until <= self.last_index:
             advice = advice_on_unix_time(until)
-            raise self._lacks(moment, f"its log ends with index {self.last_index}{advice}")
-        replay = self._begin(moment)
+            raise self._lacks(point, f"its log ends with index {self.last_index}{advice}")
+        replay = self._begin(point)
         replay.sessions.interceptor = interceptor
         for entry in self._entries:
             if replay.index < entry.index <= until:
                 date_ms = replay.state.date_of(entry)
-                if _is_after(date_ms, moment):
+                if _is_after(date_ms, point):
                     break
                 replay.apply(entry, date_ms, self.location)
-        if moment.date_ms is not None:
+        if point.date_ms is not None:
             if replay.date_ms is None:
-                raise self._lacks(moment, "it has no entry with a date before that: give an index")
-            if replay.index == until and replay.date_ms < moment.date_ms:
+                raise self._lacks(point, "it has no entry with a date before that: give an index")
+            if replay.index == until and replay.date_ms < point.date_ms:
                 reason = f"it ends with {replay.position}: leave out --at to take that"
-                raise self._lacks(moment, reason)
+                raise self._lacks(point, reason)
         return replay
 
-    def _begin(self, moment: PointInTime) -> Replay:
+    def _begin(self, point: PointInTime) -> Replay:
         """Returns the latest state in the directory that is not after the moment."""
         first = Position(self.snapshot_index)
         if self.snapshot_index == 0:
             return Replay()
-        if moment.index is None or moment.index >= self.snapshot_index:
+        if point.index is None or point.index >= self.snapshot_index:
             name = self._snapshot_name
             with closing(self._disk.open(name)) as file:
                 replay = Replay.of_snapshot(file, self._disk.location(name))
-            if not _is_after(replay.date_ms, moment):
+            if not _is_after(replay.date_ms, point):
                 return replay
             first = replay.position
         if self._has_whole_log:
             return Replay()
-        raise self._lacks(moment, f"it begins with the snapshot of {first}")
+        raise self._lacks(point, f"it begins with the snapshot of {first}")
 
-    def _lacks(self, moment: PointInTime, reason: str) -> NoSuchPointInTimeError:
-        return NoSuchPointInTimeError(f"{self.location} does not have {moment}; {reason}")
+    def _lacks(self, point: PointInTime, reason: str) -> NoSuchPointInTimeError:
+        return NoSuchPointInTimeError(f"{self.location} does not have {point}; {reason}")
 
 
-def _is_after(date_ms: int | None, moment: PointInTime) -> bool:
-    return date_ms is not None and moment.date_ms is not None and date_ms > moment.date_ms
+def _is_after(date_ms: int | None, point: PointInTime) -> bool:
+    return date_ms is not None and point.date_ms is not None and date_ms > point.date_ms

@@ -32,16 +32,16 @@ class PieceContents(NamedTuple):
     clock_offsets: ClockOffsets
 
 
-class _Version(msgspec.Struct, array_like=True):
+class _Versioned(msgspec.Struct, array_like=True):
     format_version: int
 
 
-class _Header(_Version):
+class _PieceHeader(_Versioned):
     clock_offsets: Annotated[dict[int, int], msgspec.Meta(min_length=1)]
 
 
 def encode_piece(contents: PieceContents) -> bytes:
-    header = msgspec.msgpack.encode(_Header(FORMAT_VERSION, dict(contents.clock_offsets)))
+    header = msgspec.msgpack.encode(_PieceHeader(FORMAT_VERSION, dict(contents.clock_offsets)))
     first = encode_frame(header, sequence=1, offset=0)
     first = first.ljust(frame_offset(len(first)), b"\0")
     entries = msgspec.msgpack.encode(contents.entries)
@@ -57,9 +57,9 @@ def decode_piece(data: bytes, piece: Piece, location: str) -> PieceContents:
     """
     with reading(location):
         first = _frame(data, 0, 1)
-        if msgspec.msgpack.decode(first.contents, type=_Version).format_version != FORMAT_VERSION:
+        if msgspec.msgpack.decode(first.contents, type=_Versioned).format_version != FORMAT_VERSION:
             raise LaterReleaseError(location)
-        header = msgspec.msgpack.decode(first.contents, type=_Header)
+        header = msgspec.msgpack.decode(first.contents, type=_PieceHeader)
         second = _frame(data, first.end, 2)
         entries = msgspec.msgpack.decode(second.contents, type=tuple[Entry, ...])
     is_as_named = len(entries) == piece.last - piece.first + 1 and all(

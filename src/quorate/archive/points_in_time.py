@@ -32,7 +32,7 @@ LATEST = PointInTime()
 
 
 def replay_to_point_in_time(
-    reader: ArchiveReader, moment: PointInTime, *, clock_ms: int | None = None
+    reader: ArchiveReader, point: PointInTime, *, clock_ms: int | None = None
 ) -> Replay:
     """Returns the state at a moment. `reader.damage` names damage that it has gone around.
 
@@ -43,35 +43,35 @@ def replay_to_point_in_time(
             is a date that does not stand for one state.
         ArchiveError: the archive cannot be read.
     """
-    if moment.date_ms is None:
-        return _replay(reader, moment)
+    if point.date_ms is None:
+        return _replay(reader, point)
     source = f"the archive {reader.archive.location}"
-    found = search_archive(reader, moment.date_ms).conclude(source, clock_ms=clock_ms)
-    replay = _replay(reader, moment if found.index is None else PointInTime(index=found.index))
+    found = search_archive(reader, point.date_ms).conclude(source, clock_ms=clock_ms)
+    replay = _replay(reader, point if found.index is None else PointInTime(index=found.index))
     replay.remarks = found.remarks
     return replay
 
 
-def _replay(reader: ArchiveReader, moment: PointInTime) -> Replay:
+def _replay(reader: ArchiveReader, point: PointInTime) -> Replay:
     snapshots = reader.archive.snapshots()
-    following = next(filter(moment.is_before, snapshots), None)
+    following = next(filter(point.is_before, snapshots), None)
     earlier = snapshots if following is None else snapshots[: snapshots.index(following)]
-    until = following.last if moment.index is None and following is not None else moment.index
+    until = following.last if point.index is None and following is not None else point.index
     while True:
         snapshot = earlier[-1] if earlier else None
         stretch = reader.stretch(after=0 if snapshot is None else snapshot.last, until=until)
         last = max(stretch.last, snapshots[-1].last if snapshots else 0)
-        needed = last if moment == LATEST else moment.index
+        needed = last if point == LATEST else point.index
         if needed is not None and stretch.reach < needed:  # refused before much is read
-            raise _refusal(reader, moment, Position(stretch.reach), following, last)
+            raise _refusal(reader, point, Position(stretch.reach), following, last)
         replay = Replay() if snapshot is None else reader.load(snapshot)
         if replay is not None:
             break
         earlier = earlier[:-1]
-    is_reached = reader.play(replay, stretch, until=needed or until, until_ms=moment.date_ms)
+    is_reached = reader.play(replay, stretch, until=needed or until, until_ms=point.date_ms)
     # Without a later entry, the archive cannot tell that nothing has happened until a date.
-    if replay.index == 0 or not (is_reached or replay.date_ms == moment.date_ms):
-        raise _refusal(reader, moment, replay.position, following, last)
+    if replay.index == 0 or not (is_reached or replay.date_ms == point.date_ms):
+        raise _refusal(reader, point, replay.position, following, last)
     return replay
 
 

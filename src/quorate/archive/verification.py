@@ -59,14 +59,14 @@ def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -
         snapshots = snapshots[snapshots.index(first) + 1 :]
     for snapshot in snapshots:
         _play(reader, findings, until=snapshot.last)
-        _take_snapshot(reader, findings, snapshot)
+        _verify_snapshot(reader, findings, snapshot)
     _play(reader, findings, until=None)
     return findings
 
 
 def _begin_with(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> bool:
     """Begins the first span with a snapshot; returns whether that is intact."""
-    _take_snapshot(reader, findings, snapshot)
+    _verify_snapshot(reader, findings, snapshot)
     return findings.end is not None
 
 
@@ -90,7 +90,7 @@ def _play(reader: ArchiveReader, findings: Findings, *, until: int | None) -> No
     findings.spans[-1] = findings.spans[-1]._replace(last=replay.position)
 
 
-def _take_snapshot(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> None:
+def _verify_snapshot(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> None:
     """Compares a snapshot with the replayed log, or begins a span with it."""
     loaded, replayed = reader.load(snapshot), findings.end
     if loaded is None:

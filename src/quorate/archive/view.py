@@ -60,8 +60,10 @@ def list_end(
         log_start: the node's log begins after this index.
         is_thorough: whether to check all pieces after the snapshot, and not only the last one.
     """
-    if bookmark is not None and (news := _list_news(archive, bookmark, is_thorough=is_thorough)):
-        return news
+    if bookmark is not None and (
+        listing := _list_additions(archive, bookmark, is_thorough=is_thorough)
+    ):
+        return listing
     snapshot = max(archive.snapshots(), default=None)
     if snapshot is None:
         return Listing(True, 0, None, list(archive.pieces()))
@@ -71,7 +73,7 @@ def list_end(
     return Listing(True, floor, snapshot, pieces)
 
 
-def _list_news(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) -> Listing | None:
+def _list_additions(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) -> Listing | None:
     """Returns None if objects have disappeared."""
     known, first = bookmark.snapshot, bookmark.first_piece
     snapshot_index = 0 if known is None else known.last
@@ -84,8 +86,8 @@ def _list_news(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) -> Li
         is_intact = known is not None or first is None or archive.has(first.name)
     if not is_intact or known not in (None, *snapshots) or bookmark.piece not in (None, *pieces):
         return None
-    news = [piece for piece in pieces if piece.last >= bookmark.ending_from]
-    return Listing(False, 0, max(snapshots, default=None), news)
+    additions = [piece for piece in pieces if piece.last >= bookmark.ending_from]
+    return Listing(False, 0, max(snapshots, default=None), additions)
 
 
 class ArchiveView:

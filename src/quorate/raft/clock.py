@@ -46,7 +46,7 @@ class ClusterClock:
         was sent before.
         """
         first_term = term
-        delay_us = 0 if self._at is None else (self._count_on(now) - time_ms) * 1000
+        delay_us = 0 if self._at is None else (self._extrapolate(now) - time_ms) * 1000
         if self._at is not None and abs(delay_us) <= MAX_DELAY_US:
             first_term = self._first_term  # time has gone on through all terms since
         elif delay_us > 0:
@@ -60,7 +60,7 @@ class ClusterClock:
 
     def read(self, time_ms: int, now: int, *, term: int) -> None:
         """Takes in the time of the leader's answer to a read: the present time is not before it."""
-        if self._at is None or time_ms > self._count_on(now):
+        if self._at is None or time_ms > self._extrapolate(now):
             self.set(time_ms, now, term=term)
 
     def forget(self) -> None:
@@ -77,8 +77,8 @@ class ClusterClock:
         if self._at is None or now - self._heard_at > MAX_SILENCE_US:
             return 0
         counts = self._first_term <= last_log_term <= self._last_term
-        return self._count_on(now) if counts else 0
+        return self._extrapolate(now) if counts else 0
 
-    def _count_on(self, now: int) -> int:
+    def _extrapolate(self, now: int) -> int:
         assert self._at is not None
         return self._time_ms + (now - self._at) // 1000

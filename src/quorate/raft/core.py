@@ -202,7 +202,7 @@ class Raft(ServerState):
         if index == self.snapshot.index:
             self._persistence.lose_snapshot()
         if isinstance(self._role, Leader):
-            self._role.give_up_transfers_of(index)
+            self._role.cancel_transfers_of(index)
 
     def chunk_written(self, received: ReceivedChunk, next_offset: int, now: int) -> None:
         """Takes in that a piece of a leader's snapshot is written; once for each `ReceivedChunk`.
@@ -218,7 +218,7 @@ class Raft(ServerState):
         request = received.request
         request_id = self._incoming.written(received, next_offset)
         if next_offset == request.size:
-            self._take_over(request.snapshot, request.size)
+            self._install_snapshot(request.snapshot, request.size)
         if request.term == self.current_term:
             self._answer_chunk(received.sender, request, request_id, next_offset)
 
@@ -280,7 +280,7 @@ class Raft(ServerState):
         """
         self._observe(now)
         if peer == self.leader:
-            self._remote.lose_request_for_reads()
+            self._remote.forget_read_request()
             self._events.forward_outcomes.extend(self._remote.lose_forwards())
         role = self._role
         if isinstance(role, Leader) and peer in role.progress:
@@ -344,14 +344,14 @@ class Raft(ServerState):
         if isinstance(self._role, Leader):
             self._role.expire_transfer(now)
             if self._settings.check_quorum and not self._role.has_contact(
-                judged_at - self._patience_us
+                judged_at - self._extension_us
             ):
                 self._become_follower()
         elif now >= self._role.election_deadline:
-            self._patience_us = 0
+            self._extension_us = 0
             self._stand_for_election()
-        if self._patience_us:
-            self._limit_patience()
+        if self._extension_us:
+            self._expire_extension()
         self._expire_forwards()
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> None:
@@ -406,7 +406,7 @@ class Raft(ServerState):
         return (
             self._outbox.has_messages
             or self._persistence.has_write
-            or self._delivery.has_something(self.commit_index)
+            or self._delivery.has_pending(self.commit_index)
             or self._events.is_something
             or self._incoming.has_received
             or (role.has_to_send if isinstance(role, Leader) else self._remote.has_reads)
@@ -425,7 +425,7 @@ class Raft(ServerState):
         self._observe(now)
         if isinstance(self._role, Leader):
             self._promote_learner(self._role)
-            if self._role.reads.wait:
+            if self._role.reads.has_reads:
                 self._serve_reads(self._role)
             self._events.snapshot_wanted = self._role.take_wanted_index(self._delivery.index)
         self._expire_forwards()
@@ -658,7 +658,7 @@ class Raft(ServerState):
         if commit_index > self.commit_index:
             self.commit_index = commit_index
             if self.configuration_is_committed and not self._votes_in(self.configuration):
-                self._step_down_for_good(leader)
+                self._step_down_after_removal(leader)
 
     # ------------------------------------------------------------------ membership (§4)
 
@@ -681,7 +681,7 @@ class Raft(ServerState):
         if node is not None and self._change_refusal() is None:
             leader.change(self.configuration.with_voter(node), self._now)
 
-    def _step_down_for_good(self, leader: Leader) -> None:
+    def _step_down_after_removal(self, leader: Leader) -> None:
         # "the leader steps down once the Cnew entry is committed" (§4.2.2). Another server stands
         # at once, so that the cluster does not wait for an election timeout.
         successor = leader.successor(self._now)
@@ -719,7 +719,7 @@ class Raft(ServerState):
         answer = SnapshotNeeded(request_id, self.current_term, self.snapshot.index)
         self._outbox.send_after(self._persistence.promise_of_vote(), leader, answer)
 
-    def _take_over(self, snapshot: SnapshotMetadata, size: int) -> None:
+    def _install_snapshot(self, snapshot: SnapshotMetadata, size: int) -> None:
         """Uses a leader's snapshot that is on this server's disk, even if that leader was replaced.
 
         A snapshot is useless if entries, or a snapshot taken here, have overtaken it meanwhile.
@@ -794,15 +794,15 @@ class Raft(ServerState):
         If the leader's process ends meanwhile, its links break, and an election begins at once.
         """
         self._large_index = entry.index
-        self._patience_us = len(entry.data) // LEAST_HANDLING_BYTES_PER_US
-        self._limit_patience()
+        self._extension_us = len(entry.data) // LEAST_HANDLING_BYTES_PER_US
+        self._expire_extension()
 
-    def _limit_patience(self) -> None:
+    def _expire_extension(self) -> None:
         """Ends the patience when all servers have had the time to apply the entry."""
         if self._delivery.index < self._large_index:
-            self._extended_until = self._now + 4 * self._patience_us
+            self._extended_until = self._now + 4 * self._extension_us
         elif self._now >= self._extended_until:
-            self._patience_us = 0
+            self._extension_us = 0
 
     def _observe(self, now: int) -> None:
         """Notes the time, and discards what a pause of this process has made doubtful.
@@ -823,7 +823,7 @@ class Raft(ServerState):
                     self._become_follower()
                 self._role.election_deadline = self._new_election_deadline()
         elif (
-            silent_for > timeout + self._patience_us
+            silent_for > timeout + self._extension_us
             and self._settings.check_quorum
             and self._peers()
         ):

@@ -36,7 +36,7 @@ class Delivery:
         self._is_congested = False
         self._next_count_at = 0
 
-    def has_something(self, commit_index: int) -> bool:
+    def has_pending(self, commit_index: int) -> bool:
         """Whether there is a portion or a snapshot to hand out."""
         return self._snapshot is not None or self.is_due(commit_index)
 

@@ -21,7 +21,7 @@ _term_of = attrgetter("term")
 _data_of = attrgetter("data")
 _configuration_of = attrgetter("configuration")
 
-_COUNTED_TOGETHER = 1024
+_COUNT_BATCH_ENTRIES = 1024
 """How many entries are counted at once while the limit is not near."""
 
 MAX_FREED_ENTRIES = 4096
@@ -156,8 +156,8 @@ class RaftLog:
         """Whether the entries from `first` to `last` have more bytes, headers included."""
         begin, end = first - self.first_index, last - self.start.index
         assert begin >= 0
-        for at in range(begin, end, _COUNTED_TOGETHER):
-            max_bytes -= _size(self._entries[at : min(at + _COUNTED_TOGETHER, end)])
+        for at in range(begin, end, _COUNT_BATCH_ENTRIES):
+            max_bytes -= _size(self._entries[at : min(at + _COUNT_BATCH_ENTRIES, end)])
             if max_bytes < 0:
                 return True
         return False
@@ -245,7 +245,7 @@ class RaftLog:
         # more.
         count = index - self.start.index
         while count > 0:
-            some = self._entries[max(0, count - _COUNTED_TOGETHER) : count]
+            some = self._entries[max(0, count - _COUNT_BATCH_ENTRIES) : count]
             size = _size(some)
             if size > trailing_bytes:
                 break

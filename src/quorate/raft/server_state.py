@@ -78,7 +78,7 @@ class ServerState:
         self._carrying: set[NodeId] = set()  # servers that are receiving a large message
         self._large_entry_bytes = settings.large_entry_bytes
         self._large_index = 0  # of the last large entry
-        self._patience_us = 0  # how much longer servers may be silent because of it
+        self._extension_us = 0  # how much longer servers may be silent because of it
         self._extended_until = 0
         self._snapshot_is_lost = durable.snapshot_is_lost
         self._may_stand = True
@@ -107,7 +107,7 @@ class ServerState:
 
         That ends at the latest when this server stands for election.
         """
-        return self._patience_us > 0
+        return self._extension_us > 0
 
     @property
     def role_name(self) -> str:
@@ -355,7 +355,7 @@ class ServerState:
                 return True
             case Follower(heard_leader_at=int(heard_at)):
                 silent_us = self._now - heard_at
-                return silent_us < self._settings.election_timeout_us + self._patience_us
+                return silent_us < self._settings.election_timeout_us + self._extension_us
             case _:
                 return False
 
@@ -364,4 +364,4 @@ class ServerState:
 
     def _new_election_deadline(self) -> int:
         timeout = self._settings.election_timeout_us
-        return self._now + timeout + self._patience_us + self._rng.randrange(timeout)
+        return self._now + timeout + self._extension_us + self._rng.randrange(timeout)

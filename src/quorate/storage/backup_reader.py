@@ -115,7 +115,7 @@ def _parts(file: Readable, location: str) -> dict[str, Readable]:
                 if number == MAX_FILES or member.size < 0:
                     raise _no_backup(location)
                 name = member.name.rpartition("/")[2]
-                if member.isreg() and _is_of_node(name):
+                if member.isreg() and _is_node_file(name):
                     _check_member(member, location, is_repeated=name in parts)
                     parts[name] = ReadablePart(file, start=member.offset_data, size=member.size)
     except _MALFORMED as error:
@@ -123,7 +123,7 @@ def _parts(file: Readable, location: str) -> dict[str, Readable]:
     return parts
 
 
-def _is_of_node(name: str) -> bool:
+def _is_node_file(name: str) -> bool:
     if name.startswith("._"):  # the tar of macOS keeps a file's attributes under such a name
         return False
     is_small_file = name in {identity.FILE_NAME, users_file.FILE_NAME}

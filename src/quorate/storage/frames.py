@@ -85,7 +85,7 @@ Tail = CleanEnd | TornTail | Damage
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
+class FrameScan:
     """The valid frames at the beginning of a file, and what follows them."""
 
     frames: tuple[Frame, ...]
@@ -147,7 +147,7 @@ def encode_large_frame(
     return fields + _CHECKSUMS.pack(header_checksum, checksum) + head, data, tail
 
 
-def scan_frames(data: bytes) -> Scan:
+def scan_frames(data: bytes) -> FrameScan:
     """Reads all valid frames at the beginning of a file's `data`, and judges what follows them.
 
     The first frame may have any number; the others count on from it.
@@ -158,7 +158,7 @@ def scan_frames(data: bytes) -> Scan:
     while True:
         found = _read_frame(data, end, sequence)
         if not isinstance(found, Frame):
-            return Scan(tuple(frames), found)
+            return FrameScan(tuple(frames), found)
         frames.append(found)
         end = found.end
         sequence = found.sequence + 1

@@ -85,7 +85,7 @@ class _Envelope(msgspec.Struct):
     identity: msgspec.Raw
 
 
-class _Version(msgspec.Struct):
+class _IdentityVersion(msgspec.Struct):
     format_version: int
 
 
@@ -134,7 +134,7 @@ def decode_identity(data: bytes, location: str) -> Identity:
         value = bytes(envelope.identity)
         if envelope.checksum != _checksum(value):
             raise CorruptionError(location, 0, "the identity does not match its checksum")
-        version = msgspec.json.decode(value, type=_Version).format_version
+        version = msgspec.json.decode(value, type=_IdentityVersion).format_version
         if version != FORMAT_VERSION:
             raise UnsupportedFormatError(location, found=version, supported=FORMAT_VERSION)
         return msgspec.json.decode(value, type=Identity)

@@ -26,7 +26,7 @@ from quorate.raft.entry import Entry
 from quorate.raft.snapshot import LogStart
 from quorate.storage.disk import SECTOR_SIZE, Disk, read_file
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
-from quorate.storage.frames import Damage, Frame, Scan, TornTail, scan_frames
+from quorate.storage.frames import Damage, Frame, FrameScan, TornTail, scan_frames
 from quorate.storage.live_log import LiveLog
 from quorate.storage.segments import FORMAT_VERSION, segment_name, segment_numbers
 
@@ -116,7 +116,7 @@ def recover_log(disk: Disk) -> RecoveredLog:
 class _ScannedSegment(NamedTuple):
     number: int
     location: str
-    scan: Scan
+    scan: FrameScan
 
 
 def _scan_segments(disk: Disk, numbers: list[int]) -> Iterator[_ScannedSegment]:

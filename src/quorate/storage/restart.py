@@ -193,7 +193,7 @@ def _start_with(
 ) -> Restart:
     """A start with this snapshot; without one, `metadata` describes the empty state."""
     end = LogStart(metadata.index, metadata.term)
-    kept = log if log.holds(end) else _behind(log, end)
+    kept = log if log.holds(end) else _empty_log_after(log, end)
     state = DurableState(
         term=kept.term,
         voted_for=kept.voted_for,
@@ -209,7 +209,7 @@ def _start_without_snapshot(
     log: LogContents, end: LogStart, members: Configuration, damage: str
 ) -> Restart:
     """A start after the snapshot that ended with the entry `end` was lost."""
-    kept = log if log.holds(end) else _behind(log, end)
+    kept = log if log.holds(end) else _empty_log_after(log, end)
     state = DurableState(
         term=kept.term,
         voted_for=kept.voted_for,
@@ -224,7 +224,7 @@ def _start_without_snapshot(
     return Restart(state, None, _correction(log, kept), (warning,))
 
 
-def _behind(log: LogContents, end: LogStart) -> LogContents:
+def _empty_log_after(log: LogContents, end: LogStart) -> LogContents:
     """The log without entries, which begins after `end`; for a log that does not hold that one."""
     if end.term > log.term:
         # The snapshot was durable before the term that it came in. This node has not voted in that

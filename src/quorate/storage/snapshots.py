@@ -198,7 +198,7 @@ class Snapshots:
             self._discard_own()
             raise
         self._own = None
-        return self._count(StoredSnapshot(part.metadata, own.writer.size), own.file)
+        return self._make_newest(StoredSnapshot(part.metadata, own.writer.size), own.file)
 
     def receive(self, metadata: SnapshotMetadata, size: int, offset: int, data: bytes) -> int:
         """Writes a piece of a snapshot that a leader sends.
@@ -247,7 +247,7 @@ class Snapshots:
             self._discard_incoming()
             raise
         self._incoming = None
-        self._count(StoredSnapshot(metadata, size), incoming.file)
+        self._make_newest(StoredSnapshot(metadata, size), incoming.file)
         return size
 
     def read(self, index: int, offset: int, length: int) -> bytes | None:
@@ -359,7 +359,7 @@ class Snapshots:
             self._incoming = None
             self._disk.remove(RECEIVED)
 
-    def _count(self, stored: StoredSnapshot, file: File) -> StoredSnapshot:
+    def _make_newest(self, stored: StoredSnapshot, file: File) -> StoredSnapshot:
         """Makes a synced file that has its final name the newest snapshot, durably."""
         try:
             self._disk.sync_directory()

@@ -20,7 +20,7 @@ class SourceError(Exception):
     """A source cannot be read; the text says where, why, and what to do."""
 
 
-class Stream(Protocol):
+class ByteStream(Protocol):
     """What a source is read from: a file, a pipe or a socket."""
 
     def read(self, size: int, /) -> bytes:

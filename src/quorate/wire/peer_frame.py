@@ -23,7 +23,7 @@ class FrameKind(enum.IntEnum):
     HELLO = 1
     """A `Hello`, which identifies the sender."""
     REFUSAL = 2
-    """A `Refusal`, with the reason why the sender does not talk to the receiver."""
+    """A `PeerRefusal`, with the reason why the sender does not talk to the receiver."""
     MESSAGE = 3
     """A message of Raft, as `codec.peer` encodes it."""
     PIECE = 4

@@ -1,8 +1,8 @@
 """What servers say of themselves when a connection begins, and which of them are refused.
 
 Servers of two releases must be able to talk, or to tell each other that they are incompatible. So
-`Hello` and `Refusal`, and the frames around them, change only by fields appended at the end, which
-older servers ignore.
+`Hello` and `PeerRefusal`, and the frames around them, change only by fields appended at the end,
+which older servers ignore.
 """
 
 from typing import Annotated
@@ -20,7 +20,7 @@ PROTOCOL_VERSION = 2
 """Never changes: the first release refuses any other. Levels and features announce what is new."""
 
 MAX_HELLO_BYTES = 8192
-"""The longest body of a `Hello` or a `Refusal`, and the most that an unknown caller can send."""
+"""The longest body of a `Hello` or `PeerRefusal`, and the most that an unknown peer can send."""
 
 _MAX_REASON_CHARACTERS = MAX_HELLO_BYTES // 4 - 16  # at 4 bytes each, and the array around it
 
@@ -85,7 +85,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         return bool(self.has_data or self.first_index or self.member_since)
 
 
-class Refusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The last frame to a server that is not accepted.
 
     Attributes:
@@ -104,7 +104,7 @@ class Refusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 _encoder = msgspec.msgpack.Encoder()
 _hello_decoder = msgspec.msgpack.Decoder(Hello)
-_refusal_decoder = msgspec.msgpack.Decoder(Refusal)
+_refusal_decoder = msgspec.msgpack.Decoder(PeerRefusal)
 
 
 def encode_hello(hello: Hello) -> bytes:
@@ -124,13 +124,13 @@ def decode_hello(body: bytes) -> Hello:
         raise DecodeError(f"not a hello: {error}") from error
 
 
-def encode_refusal(refusal: Refusal) -> bytes:
+def encode_refusal(refusal: PeerRefusal) -> bytes:
     """Returns the refusal as the body of a frame, which cuts a long reason short."""
     reason = refusal.reason[:_MAX_REASON_CHARACTERS]
     return _encoder.encode(msgspec.structs.replace(refusal, reason=reason))
 
 
-def decode_refusal(body: bytes) -> Refusal:
+def decode_refusal(body: bytes) -> PeerRefusal:
     """Decodes a refusal.
 
     Raises:
@@ -212,8 +212,8 @@ def refuse_reason(
 ) -> str | None:
     """Returns why this node refuses another server; None if it accepts it.
 
-    The text is for the operators of both nodes: it goes into this node's log and, as a `Refusal`,
-    into the other one's.
+    The text is for the operators of both nodes: it goes into this node's log and, as a
+    `PeerRefusal`, into the other one's.
 
     A server that is no member is accepted, because this node's list of members may be old. Refused
     are a server whose data directory was removed from the cluster, and one with another data

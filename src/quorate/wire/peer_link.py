@@ -29,7 +29,7 @@ from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, encode_f
 from quorate.wire.peer_hello import (
     MAX_HELLO_BYTES,
     Hello,
-    Refusal,
+    PeerRefusal,
     decode_hello,
     decode_refusal,
     encode_hello,
@@ -127,7 +127,7 @@ class PeerConnection:
         """
         self._state = _State.CLOSED
         magic = b"" if self._greeted else MAGIC
-        refusal = Refusal(reason, was_removed, is_outdated, self._mine.shows_data)
+        refusal = PeerRefusal(reason, was_removed, is_outdated, self._mine.shows_data)
         return magic + encode_frame(FrameKind.REFUSAL, encode_refusal(refusal))
 
     def dismiss(self, reason: str) -> bytes:
@@ -136,7 +136,9 @@ class PeerConnection:
         The other server then stops sending; messages that it sent before still arrive.
         """
         assert self._accepted
-        return encode_frame(FrameKind.REFUSAL, encode_refusal(Refusal(reason, was_removed=True)))
+        return encode_frame(
+            FrameKind.REFUSAL, encode_refusal(PeerRefusal(reason, was_removed=True))
+        )
 
     def send(self, messages: Iterable[PeerMessage], now: int) -> bytes:
         """Encodes messages to a server that was accepted.

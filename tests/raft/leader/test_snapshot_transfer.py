@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from quorate.raft.configuration import configuration_of
 from quorate.raft.leader.snapshot_transfer import (
-    MAX_PATIENCE,
+    MAX_BACKOFF,
     MAX_REMEMBERED_PIECES,
     SnapshotTransfer,
 )
@@ -52,10 +52,10 @@ def test_unanswered_pieces_slow_down():
         now = transfer.expires_at
         assert transfer.may_send(now)
     assert pauses == [100, 200, 400, 400, 400]
-    assert MAX_PATIENCE == 4
+    assert MAX_BACKOFF == 4
     transfer.answered(1, PIECE)
     send(transfer, 6, now)
-    assert transfer.expires_at == now + MAX_PATIENCE * TIMEOUT
+    assert transfer.expires_at == now + MAX_BACKOFF * TIMEOUT
     transfer.restart()
     send(transfer, 7, now)
     assert transfer.expires_at == now + TIMEOUT

@@ -46,7 +46,7 @@ from quorate.raft.ready import Acknowledged
 from quorate.wire.peer_certificate import Certificate, why_unproven
 from quorate.wire.peer_hello import (
     Hello,
-    Refusal,
+    PeerRefusal,
     is_outdated,
     member_since,
     refuse_reason,
@@ -533,7 +533,7 @@ class PeerAdmission(Generic[LinkT]):
 
     def _refusal(
         self, mine: Hello, theirs: Hello, now: int, acknowledged: Acknowledged | None
-    ) -> Refusal | None:
+    ) -> PeerRefusal | None:
         peer = self._peers.get(theirs.sender)
         previous = None if peer is None else peer.hello
         remembered = mine.origin.founders.get(theirs.sender) or self._data_ids.get(theirs.sender)
@@ -548,7 +548,7 @@ class PeerAdmission(Generic[LinkT]):
         )
         if reason is None:
             return None
-        return Refusal(
+        return PeerRefusal(
             reason,
             # `quorate recover` makes a new cluster. It has not removed the old cluster's members.
             was_removed=theirs.cluster_id == self._hello.cluster_id

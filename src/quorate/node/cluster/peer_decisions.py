@@ -7,7 +7,7 @@ import msgspec
 
 from quorate.codec.origin import Origin
 from quorate.raft.configuration import NodeId
-from quorate.wire.peer_hello import Hello, Refusal
+from quorate.wire.peer_hello import Hello, PeerRefusal
 
 LinkT = TypeVar("LinkT", bound=Hashable)
 """What names a link: any object that its owner finds it by."""
@@ -23,7 +23,7 @@ class RefuseLink(msgspec.Struct, Generic[LinkT], frozen=True):
     """Send the refusal, then close the link."""
 
     link: LinkT
-    refusal: Refusal
+    refusal: PeerRefusal
 
 
 class DismissPeer(msgspec.Struct, Generic[LinkT], frozen=True):

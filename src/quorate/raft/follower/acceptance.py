@@ -52,7 +52,7 @@ class Acceptance:
                 first = self._log.first_index_of_term_at(previous)
                 self.refuse(sender, request, conflict_index=first, conflict_term=term)
                 return None
-        self._take_in(request.entries, commit_index=commit_index)
+        self._store(request.entries, commit_index=commit_index)
         match_index = previous + len(request.entries)
         answer = AppendEntriesAnswer(
             id=request.id,
@@ -80,7 +80,7 @@ class Acceptance:
         )
         self._outbox.send_after(self._persistence.promise_of_vote(), sender, answer)
 
-    def _take_in(self, entries: tuple[Entry, ...], *, commit_index: int) -> None:
+    def _store(self, entries: tuple[Entry, ...], *, commit_index: int) -> None:
         """Stores entries that follow a matching one, and removes what conflicts with them."""
         # "3. If an existing entry conflicts with a new one (same index but different terms), delete
         # the existing entry and all that follow it. 4. Append any new entries not already in the

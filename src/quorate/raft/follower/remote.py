@@ -89,7 +89,7 @@ class RemoteCalls:
         self._asked = None
         return [ReadyRead(ticket, answer.read_index) for ticket in settled]
 
-    def lose_request_for_reads(self) -> None:
+    def forget_read_request(self) -> None:
         """Forgets the request under way, so that its reads are asked for again."""
         self._asked = None
 

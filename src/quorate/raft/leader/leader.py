@@ -12,7 +12,7 @@ from quorate.raft.leader.catching_up import CatchingUp
 from quorate.raft.leader.progress import Progress
 from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.leader.snapshot_transfer import (
-    MAX_PATIENCE,
+    MAX_BACKOFF,
     MAX_REMEMBERED_PIECES,
     SnapshotTransfer,
 )
@@ -31,7 +31,7 @@ from quorate.raft.ready import ChunkToSend, FollowerState
 from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
-STANDSTILL_TIMEOUTS = MAX_PATIENCE * MAX_REMEMBERED_PIECES
+STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_PIECES
 """A follower without progress for this many append timeouts is not waited for.
 
 An answer to a piece of a snapshot that takes longer does not count anyway.
@@ -106,7 +106,7 @@ class Leader:
         self.reads = ReadRounds()
         self.progress: dict[NodeId, Progress] = {}
         self._catching_up: dict[NodeId, CatchingUp] = {}
-        self._meet_members(now)
+        self._track_members(now)
         self.transfer: LeadershipTransfer | None = None
         self.is_quarantined = False
 
@@ -163,10 +163,10 @@ class Leader:
     def change(self, configuration: Configuration, now: int) -> Entry:
         """Appends a configuration, which this server uses from now on (dissertation §4.1)."""
         entry = self.append(EntryKind.CONFIGURATION, now, configuration=configuration)
-        self._meet_members(now)
+        self._track_members(now)
         return entry
 
-    def _meet_members(self, now: int) -> None:
+    def _track_members(self, now: int) -> None:
         """Keeps one `Progress` for each other member."""
         configuration, last_index = self._configuration, self._persistence.log.last_index
         first_id = self._outbox.next_id
@@ -220,10 +220,10 @@ class Leader:
             and follower.is_able
             and node not in self._quarantined_peers
         ]
-        prompt = [node for node in able if not self._applies_late(self.progress[node])]
+        prompt = [node for node in able if not self._lags_in_applying(self.progress[node])]
         return max(prompt or able, key=self.match_index_of, default=None)
 
-    def _applies_late(self, progress: Progress) -> bool:
+    def _lags_in_applying(self, progress: Progress) -> bool:
         """Whether the entries that a follower has yet to apply span an election timeout."""
         log, first = self._persistence.log, progress.applied_index + 1
         if not 1 < first < progress.match_index:
@@ -302,11 +302,11 @@ class Leader:
     @property
     def has_to_send(self) -> bool:
         """Whether `send_pending` may send anything, apart from timers, or reads wait."""
-        if self.reads.wait or self.is_handing_over or self._catching_up or self._wanted_index:
+        if self.reads.has_reads or self.is_handing_over or self._catching_up or self._wanted_index:
             return True
-        return any(self._is_to_send_to(peer, progress) for peer, progress in self.progress.items())
+        return any(self._has_to_send_to(peer, progress) for peer, progress in self.progress.items())
 
-    def _is_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
+    def _has_to_send_to(self, peer: NodeId, progress: Progress) -> bool:
         if self._needs_snapshot(progress) or progress.last_sent_at is None:
             return True
         if progress.awaits_commit_index:
@@ -335,7 +335,7 @@ class Leader:
                 self._send_heartbeat(peer, progress, commit_index, now)
         if self.reads.is_under_way:
             asks_all = self.reads.take_asking_all(now)
-            for peer in self._to_be_asked_for_confirmation(now, asks_all=asks_all):
+            for peer in self._followers_to_ask(now, asks_all=asks_all):
                 self._send_heartbeat(peer, self.progress[peer], commit_index, now)
 
     def send_to_spares(self, commit_index: int, now: int) -> None:
@@ -483,7 +483,7 @@ class Leader:
             return True
         return now >= progress.last_sent_at + self._settings.heartbeat_interval_us
 
-    def _to_be_asked_for_confirmation(self, now: int, *, asks_all: bool) -> list[NodeId]:
+    def _followers_to_ask(self, now: int, *, asks_all: bool) -> list[NodeId]:
         """Returns the followers to ask for the round of reads, without those already asked.
 
         These are only as many as a majority needs, the quickest first. If that takes long, all are
@@ -502,8 +502,8 @@ class Leader:
                 lacking -= 1
             else:
                 unasked.append((progress.answer_time_us, peer))
-        soonest_first = [peer for _, peer in sorted(unasked)]
-        return soonest_first if asks_all else soonest_first[: max(lacking, 0)]
+        fastest_first = [peer for _, peer in sorted(unasked)]
+        return fastest_first if asks_all else fastest_first[: max(lacking, 0)]
 
     # ------------------------------------------------------------------ answers
 
@@ -564,7 +564,7 @@ class Leader:
             if answer.index > self._persistence.log.snapshot.index:
                 self._wanted_index = max(self._wanted_index, answer.index)
 
-    def give_up_transfers_of(self, index: int) -> None:
+    def cancel_transfers_of(self, index: int) -> None:
         """Stops sending the snapshot of this index, which is damaged."""
         for progress in self.progress.values():
             if progress.transfer is not None and progress.transfer.snapshot.index == index:
@@ -594,11 +594,11 @@ class Leader:
 
     def brings_up_a_follower(self, now: int) -> bool:
         """Whether a follower that is far behind makes progress."""
-        patience_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
+        limit_us = STANDSTILL_TIMEOUTS * self._settings.append_timeout_us
         return any(
             progress.is_far_behind
             and progress.advanced_at is not None
-            and now - progress.advanced_at <= patience_us
+            and now - progress.advanced_at <= limit_us
             for progress in self.progress.values()
         )
 

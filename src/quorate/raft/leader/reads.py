@@ -25,7 +25,7 @@ class ReadRounds:
         """When to ask the servers that a majority did not need; None if that was done."""
 
     @property
-    def wait(self) -> bool:
+    def has_reads(self) -> bool:
         """Whether any read waits, in this round or for the next."""
         return bool(self._round or self._waiting)
 

@@ -13,7 +13,7 @@ from quorate.raft.snapshot import SnapshotMetadata
 MAX_REMEMBERED_PIECES = 8
 """How many of the newest requests to a follower may still be answered."""
 
-MAX_PATIENCE = 4
+MAX_BACKOFF = 4
 """The timeout of a piece grows at most by this factor."""
 
 STUCK_AFTER_REPEATS = 4
@@ -41,7 +41,7 @@ class SnapshotTransfer:
         self.offset = 0
         self.is_doubted = False
         self._expires_at: int | None = None
-        self._patience = 1
+        self._backoff = 1
         self._repeats = 0
         self._pieces: deque[SentPiece] = deque(maxlen=MAX_REMEMBERED_PIECES)
 
@@ -79,19 +79,19 @@ class SnapshotTransfer:
         is_last = self.offset + length == self.size
         self._pieces.append(SentPiece(request_id, self.snapshot.index, self.size, is_last))
         if self._expires_at is not None:
-            self._patience = min(2 * self._patience, MAX_PATIENCE)
+            self._backoff = min(2 * self._backoff, MAX_BACKOFF)
             self._repeats += 1
-        self._expires_at = now + self._patience * timeout_us
+        self._expires_at = now + self._backoff * timeout_us
 
     def delivered(self, now: int, timeout_us: int) -> None:
         """Notes that the piece under way has arrived, and still has to be written."""
         if self._expires_at is not None:
-            self._expires_at = now + self._patience * timeout_us
+            self._expires_at = now + self._backoff * timeout_us
 
     def restart(self) -> None:
         """Lets the same piece be sent again at once, over a new link."""
         self._expires_at = None
-        self._patience = 1
+        self._backoff = 1
         self._repeats = 0
 
     def answered(self, request_id: int, next_offset: int) -> int:

@@ -17,7 +17,7 @@ from quorate.server.ports.connection_log import ConnectionLog
 from quorate.wire.clock_message import ClockMessage
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
 from quorate.wire.peer_certificate import Certificate
-from quorate.wire.peer_hello import Hello, Refusal
+from quorate.wire.peer_hello import Hello, PeerRefusal
 from quorate.wire.peer_link import PeerConnection
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
@@ -199,7 +199,7 @@ class PeerProtocol(asyncio.Protocol):
         if reason is None:
             self.certificate = certificate
         else:
-            self.refuse(Refusal(reason))
+            self.refuse(PeerRefusal(reason))
         return reason is None
 
     def _deliver(self, messages: list[PeerMessage]) -> None:
@@ -242,7 +242,7 @@ class PeerProtocol(asyncio.Protocol):
             if messages or self._connection.owes_receipt:  # a connection alone moves nothing
                 self._deliver(messages)
 
-    def refuse(self, refusal: Refusal) -> None:
+    def refuse(self, refusal: PeerRefusal) -> None:
         """Sends the other side the reason why it is refused, and closes the connection."""
         assert self._transport is not None
         self.is_refused = True

@@ -163,7 +163,7 @@ RARE_EVENTS = (
     ),
     RareEvent("a follower is sent a newer snapshot instead", SnapshotTransfer, "replace"),
     RareEvent("a leader finds its snapshot damaged", Snapshots, "_mark_damaged"),
-    RareEvent("a leader abandons sending a snapshot", Leader, "give_up_transfers_of"),
+    RareEvent("a leader abandons sending a snapshot", Leader, "cancel_transfers_of"),
     RareEvent("a follower asks for a snapshot", Raft, "_ask_for_snapshot"),
     RareEvent("a damaged snapshot is taken again", SnapshotTaker, "replace_damaged"),
     RareEvent(
@@ -264,7 +264,7 @@ RARE_EVENTS = (
         "prepare_next_segment",
         after=_is_not_none,
     ),
-    RareEvent("a snapshot replaces a conflicting log", restart, "_behind"),
+    RareEvent("a snapshot replaces a conflicting log", restart, "_empty_log_after"),
     RareEvent("a start waits for a snapshot", restart, "_start_without_snapshot"),
 )
 

@@ -55,7 +55,7 @@ _UNIT_OF = {
 }
 
 
-class Change(NamedTuple):
+class CommandEffect(NamedTuple):
     """What a command does to some keys.
 
     Attributes:
@@ -81,7 +81,7 @@ class UnknownCommandError(Exception):
 
 def changes_of(
     database: int, arguments: Words, now_ms: int, field_deadlines: FieldDeadlines
-) -> Iterator[Change]:
+) -> Iterator[CommandEffect]:
     """Yields the changes of a command on keys.
 
     Raises:
@@ -98,14 +98,14 @@ def changes_of(
                 yield _within_databases(change)
 
 
-def _within_databases(change: Change) -> Change:
+def _within_databases(change: CommandEffect) -> CommandEffect:
     if all(key[0] < DATABASES for key in change.written + change.read):
         return change
     obstacle = None if change.is_deletion else f"Quorate has the databases 0 to {DATABASES - 1}"
-    return Change([], change.written, change.read, obstacle)
+    return CommandEffect([], change.written, change.read, obstacle)
 
 
-def _changes_of_plain(database: int, arguments: Words) -> Iterator[Change]:
+def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect]:
     name = arguments[0]
     if name == b"PFCOUNT":  # it has only stored its count
         return
@@ -114,18 +114,18 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[Change]:
     written, read = keys
     commands = [arguments] if name in _COMPUTED else translate(arguments)
     if commands is None or len(arguments) > MAX_WORDS:
-        yield Change([], written, [], _why_not(arguments))
+        yield CommandEffect([], written, [], _why_not(arguments))
     elif name in _MOVING:
         source, destination = written
-        yield Change(commands, [destination], [source])
+        yield CommandEffect(commands, [destination], [source])
         if source != destination:  # the key is gone also if the cluster refuses the move
-            yield Change([[b"DEL", source[1]]], [source], [])
+            yield CommandEffect([[b"DEL", source[1]]], [source], [])
     elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
         used = DATA_COMMANDS[name].used_keys(arguments) if name not in {b"SET", b"DEL"} else []
         names = [key for key, _ in used]
-        yield Change(commands, written, read + [k for k in written if names.count(k[1]) > 1])
+        yield CommandEffect(commands, written, read + [k for k in written if names.count(k[1]) > 1])
     else:
-        yield Change(commands, written, read + written)
+        yield CommandEffect(commands, written, read + written)
 
 
 def _why_not(arguments: Words) -> str:
@@ -136,7 +136,7 @@ def _why_not(arguments: Words) -> str:
     )
 
 
-def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[Change]:
+def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[CommandEffect]:
     _, name, ttl, payload, *options = arguments
     start_ms = 0 if b"ABSTTL" in map(bytes.upper, options) else now_ms
     deadline_ms = start_ms + int(ttl) if int(ttl) else None
@@ -145,7 +145,7 @@ def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[Change]:
         assert isinstance(record, KeyRecord)
         obstacle = obstacle_of_record(record)
         commands = [] if obstacle else commands_for(record, may_exist=True)
-        yield Change(commands, keys, [] if record.is_first else keys, obstacle)
+        yield CommandEffect(commands, keys, [] if record.is_first else keys, obstacle)
 
 
 # ---------------------------------------------------------------------- rewriting

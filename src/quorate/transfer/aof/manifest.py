@@ -11,7 +11,7 @@ MAX_MANIFEST_BYTES = 1024 * 1024
 _BASE, _INCR, _HISTORY = b"b", b"i", b"h"
 
 
-class _Line(NamedTuple):
+class _ManifestLine(NamedTuple):
     name: bytes
     sequence: int
     kind: bytes
@@ -39,11 +39,11 @@ def files_of(manifest: bytes) -> list[bytes]:
     return [line.name for line in bases + increments]
 
 
-def _parse(text: bytes, number: int) -> _Line:
+def _parse(text: bytes, number: int) -> _ManifestLine:
     try:
         arguments = split_inline(text.strip())
         fields = dict(zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True))
-        line = _Line(fields[b"file"], int(fields[b"seq"]), fields[b"type"])
+        line = _ManifestLine(fields[b"file"], int(fields[b"seq"]), fields[b"type"])
     except (ProtocolError, KeyError, ValueError):
         raise _damaged(f"line {number} cannot be read") from None
     if line.kind not in {_BASE, _INCR, _HISTORY} or b"/" in line.name or b"\0" in line.name:

@@ -12,13 +12,13 @@ from quorate.transfer.json_lines.text import numbered_lines
 from quorate.transfer.json_lines.values import LineError, shown, wrong
 from quorate.transfer.json_lines.writer import VERSION
 from quorate.transfer.records import (
+    ByteStream,
     Field,
     KeyRecord,
     LibraryRecord,
     Record,
     ScriptRecord,
     SourceError,
-    Stream,
     StringRecord,
     hash_records,
     list_records,
@@ -26,29 +26,29 @@ from quorate.transfer.records import (
     sorted_set_records,
 )
 
-_OF_CODE = ("type", "value")
-_OF_KEYS = ("db", "key", *_OF_CODE, "expires_at_ms")
-_OF_COLLECTIONS = (*_OF_KEYS, "part", "more")
+_CODE_FIELDS = ("type", "value")
+_KEY_FIELDS = ("db", "key", *_CODE_FIELDS, "expires_at_ms")
+_COLLECTION_FIELDS = (*_KEY_FIELDS, "part", "more")
 _FIELDS = {
-    "string": _OF_KEYS,
-    "list": _OF_COLLECTIONS,
-    "set": _OF_COLLECTIONS,
-    "zset": _OF_COLLECTIONS,
-    "hash": (*_OF_COLLECTIONS, "fields_expire_at_ms"),
-    "library": _OF_CODE,
-    "script": _OF_CODE,
+    "string": _KEY_FIELDS,
+    "list": _COLLECTION_FIELDS,
+    "set": _COLLECTION_FIELDS,
+    "zset": _COLLECTION_FIELDS,
+    "hash": (*_COLLECTION_FIELDS, "fields_expire_at_ms"),
+    "library": _CODE_FIELDS,
+    "script": _CODE_FIELDS,
 }
 
 _Line = dict[str, Any]
 
 
-def read_records(stream: Stream) -> Generator[Record, None, None]:
+def read_records(stream: ByteStream) -> Generator[Record, None, None]:
     """Yields all that the lines hold, expired keys too. Errors of the stream pass through.
 
     Raises:
         SourceError: a line is wrong, or the file is empty or was cut off.
     """
-    file = _File()
+    file = _LineReader()
     number = 0
     for number, text in numbered_lines(stream):
         try:
@@ -72,7 +72,7 @@ class _Continued(NamedTuple):
     is_empty: bool
 
 
-class _File:
+class _LineReader:
     """What the lines so far demand of the next one. Methods raise `LineError`."""
 
     def __init__(self) -> None:

@@ -5,7 +5,7 @@ import json
 from collections.abc import Iterator
 from itertools import count
 
-from quorate.transfer.records import SourceError, Stream
+from quorate.transfer.records import ByteStream, SourceError
 
 MAX_LINE_CHARACTERS = 512 * 1024 * 1024
 """Enough for a field and a value of 64 MiB each, however they are written."""
@@ -17,7 +17,7 @@ _AROUND_A_LINE = " \t\n\ufeff"  # files that were joined have a byte order mark 
 class _Rewound(io.RawIOBase):
     """A stream whose first bytes were looked at."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: ByteStream) -> None:
         self._stream = stream
         self.beginning = b""
         while len(self.beginning) < _ENCODING_BYTES and (data := stream.read(1)):
@@ -33,7 +33,7 @@ class _Rewound(io.RawIOBase):
         return len(data)
 
 
-def numbered_lines(stream: Stream) -> Iterator[tuple[int, str]]:
+def numbered_lines(stream: ByteStream) -> Iterator[tuple[int, str]]:
     """Yields the lines that are not blank, counted from 1.
 
     Bytes that are no text come as surrogates, so that the error can name their line.

@@ -13,12 +13,12 @@ from quorate.transfer.rdb.scanner import Scanner
 from quorate.transfer.rdb.skipping import skip_key_metadata, skip_module
 from quorate.transfer.rdb.values import REDIS_TYPES, VALKEY_TYPES
 from quorate.transfer.records import (
+    ByteStream,
     KeyRecord,
     LibraryRecord,
     Record,
     ScriptRecord,
     SourceError,
-    Stream,
 )
 
 MAX_AUXILIARY_FIELDS = 256
@@ -57,7 +57,7 @@ class _Opcode:
 
 
 def read_records(
-    stream: Stream, auxiliary: dict[bytes, bytes] | None = None
+    stream: ByteStream, auxiliary: dict[bytes, bytes] | None = None
 ) -> Generator[Record, None, None]:
     """Yields all that RDB data holds, expired keys too, and reads no byte beyond its end.
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import anycrc
 import lzf
 
-from quorate.transfer.records import SourceError, Stream
+from quorate.transfer.records import ByteStream, SourceError
 
 MAX_STRING_BYTES = 512 * 1024 * 1024
 """The longest string that Redis takes by default."""
@@ -29,7 +29,7 @@ _double = struct.Struct("<d").unpack
 class Scanner:
     """Reads from the front. Its methods raise `SourceError`."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: ByteStream) -> None:
         self._read = stream.read
         self._checksum = 0
         self._summed_bytes = 0

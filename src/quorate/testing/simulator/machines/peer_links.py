@@ -37,7 +37,7 @@ from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.process import Process
 from quorate.wire.peer_hello import (
     Hello,
-    Refusal,
+    PeerRefusal,
     decode_hello,
     decode_refusal,
     encode_hello,
@@ -220,7 +220,7 @@ class PeerLinks:
                     link.close()
                 case DismissPeer(link, reason):
                     self._owner.happened["servers told that they were removed"] += 1
-                    self._send_refusal(link, Refusal(reason, was_removed=True))
+                    self._send_refusal(link, PeerRefusal(reason, was_removed=True))
                     self.do_after(_DISMISSAL_US, partial(self._end_dismissal, link))
                 case CloseLink(link) | AbortLink(link):
                     link.close()
@@ -246,7 +246,7 @@ class PeerLinks:
         self._admission.dismissal_ended(link, link.caller.me)
         self._carry_out_decisions()
 
-    def _send_refusal(self, link: _Link, refusal: Refusal) -> None:
+    def _send_refusal(self, link: _Link, refusal: PeerRefusal) -> None:
         end, data = link.other_end(self), encode_refusal(refusal)
         self.network.carry(self.me, end.me, data, partial(end.refusal_arrived, link, data))
 
@@ -325,7 +325,7 @@ class PeerLinks:
         """Handles a refusal of the other end, which may have accepted this server before."""
         self._do(partial(self._take_refusal, link, decode_refusal(refusal)))
 
-    def _take_refusal(self, link: _Link, refusal: Refusal) -> None:
+    def _take_refusal(self, link: _Link, refusal: PeerRefusal) -> None:
         if refusal.was_removed:
             self._admission.removal_reported(link)
             self._owner.removed()

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterator
 
 from quorate.tools.importing.ledger import Table
-from quorate.transfer.aof.changes import Change
+from quorate.transfer.aof.changes import CommandEffect
 from quorate.transfer.translation import Key
 
 
@@ -29,7 +29,7 @@ class Losses:
         self._may_have_any = True
         self.table.run("REPLACE INTO {table} VALUES (?, ?, ?)", *key, reason.encode())
 
-    def follow(self, change: Change, refusal: str | None) -> None:
+    def follow(self, change: CommandEffect, refusal: str | None) -> None:
         """Notes the next change, and why the cluster has refused it."""
         reason = None
         if not change.is_deletion:  # the cluster has no key with a name that it refuses

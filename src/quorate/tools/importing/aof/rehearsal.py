@@ -8,7 +8,7 @@ from quorate.tools.importing.ledger import KeySet
 from quorate.tools.importing.reports import ImportFailedError, Omissions, counted, named
 from quorate.tools.importing.sizes import Sizes
 from quorate.tools.importing.target import Target
-from quorate.transfer.aof.changes import Change
+from quorate.transfer.aof.changes import CommandEffect
 from quorate.transfer.loading import Words, longest_member, obstacle_of
 from quorate.transfer.records import KeyRecord
 from quorate.transfer.translation import Key, check_swap
@@ -34,7 +34,7 @@ class Rehearsal:
             if reason is not None:
                 self._losses.add((record.database, record.key), reason)
 
-    def apply(self, _database: int, change: Change) -> None:
+    def apply(self, _database: int, change: CommandEffect) -> None:
         refusal = None
         if change.commands:
             name = max((key[1] for key in change.written), key=len, default=b"")

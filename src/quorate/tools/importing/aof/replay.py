@@ -17,7 +17,7 @@ from quorate.tools.importing.ledger import KeySet
 from quorate.tools.importing.loader import BATCH_BYTES, Loader
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, named
 from quorate.tools.importing.target import Target, check_fatal
-from quorate.transfer.aof.changes import Change
+from quorate.transfer.aof.changes import CommandEffect
 from quorate.transfer.loading import Words
 from quorate.transfer.records import PART_MEMBERS, KeyRecord
 from quorate.transfer.translation import ANSWER_ONE, Key, keys_of, size_of
@@ -47,7 +47,7 @@ class AofReplay:
         self._foreign = foreign
         self._losses = Losses(ledger, "losses")
         self._deadlines = HeldDeadlines(ledger, target, KeySet(ledger, "stale"), console, _HOLD_MS)
-        self._queues: dict[int, list[Change]] = {}
+        self._queues: dict[int, list[CommandEffect]] = {}
         self._queued = self._queued_bytes = 0
 
     def load(self, records: Iterable[KeyRecord]) -> None:
@@ -58,7 +58,7 @@ class AofReplay:
             loader.add(record)
         loader.flush()
 
-    def apply(self, database: int, change: Change) -> None:
+    def apply(self, database: int, change: CommandEffect) -> None:
         if self._foreign:
             if change.is_deletion and change.written[0] in self._foreign:
                 return
@@ -74,20 +74,20 @@ class AofReplay:
         if spans_databases or self._queued >= BATCH_CHANGES or self._queued_bytes >= BATCH_BYTES:
             self._flush()
 
-    def _apart_from_foreign_keys(self, database: int, change: Change) -> Change:
+    def _apart_from_foreign_keys(self, database: int, change: CommandEffect) -> CommandEffect:
         """Deletes the foreign keys that a change writes, and refuses one that reads others."""
         for key in change.written:
             if key in self._foreign:
                 self._foreign.discard(key)
-                self._enqueue(key[0], Change([[b"DEL", key[1]]], [key], []))
+                self._enqueue(key[0], CommandEffect([[b"DEL", key[1]]], [key], []))
         has_pattern = any(w[0] == b"SORT" and b"*" in b"".join(w[2:]) for w in change.commands)
         if any(key in self._foreign for key in change.read) or (
             has_pattern and self._foreign.has_any_of([database])
         ):
-            return Change([], change.written, change.read, _MEETS_FOREIGN_KEY)
+            return CommandEffect([], change.written, change.read, _MEETS_FOREIGN_KEY)
         return change
 
-    def _enqueue(self, database: int, change: Change) -> None:
+    def _enqueue(self, database: int, change: CommandEffect) -> None:
         self._queues.setdefault(database, []).append(change)
         self._queued += 1
         self._queued_bytes += sum(map(size_of, change.commands))

@@ -24,7 +24,7 @@ from quorate.tools.importing.reports import (
 )
 from quorate.tools.importing.target import Target
 from quorate.transfer import rdb, translation
-from quorate.transfer.aof.changes import Change, UnknownCommandError, changes_of
+from quorate.transfer.aof.changes import CommandEffect, UnknownCommandError, changes_of
 from quorate.transfer.aof.libraries import Libraries
 from quorate.transfer.aof.reader import CommandReader
 from quorate.transfer.loading import Words
@@ -220,4 +220,4 @@ class _AofPass:
             # Nearly every command has its key in the first place.
             keys = [(database, name) for name in arguments[1:2]]
             reason = f"Quorate does not have the command {quoted(arguments[0])}"
-            self._writer.apply(database, Change([], keys, [], reason))
+            self._writer.apply(database, CommandEffect([], keys, [], reason))
