@@ -29,6 +29,16 @@ def test_push_overtakes_no_reply():
     assert connection.take_output() == b"+OK\r\n+first\r\n+second\r\n"
 
 
+def test_push_does_not_split_the_replies_to_a_pipeline():
+    connection = connect(ClientMemory(LIMITS))
+    connection.unread.append([b"PING"])
+    connection.push(b"+message\r\n")
+    assert connection.take_output() == b""
+    connection.unread.clear()
+    connection.answer(b"+PONG\r\n")
+    assert connection.take_output() == b"+PONG\r\n+message\r\n"
+
+
 def test_pushes_take_the_memory_of_replies_only_when_they_are_sent():
     memory = ClientMemory(LIMITS)
     connection = connect(memory)

@@ -329,11 +329,9 @@ class Connection:
 
     @property
     def can_progress(self) -> bool:
-        """Whether a request can be handled, a read answered, or a push sent at once."""
-        return (
-            (bool(self.unread) and not self.is_full)
-            or (self.room > 0 and self.next_ready_read() is not None)
-            or self.can_push
+        """Whether a request can be handled or a read answered at once."""
+        return (bool(self.unread) and not self.is_full) or (
+            self.room > 0 and self.next_ready_read() is not None
         )
 
     # ------------------------------------------------------------------ requests
@@ -549,7 +547,7 @@ class Connection:
     @property
     def can_push(self) -> bool:
         """Whether pushes wait, and the client has got all replies and is reading."""
-        return self._push_bytes > 0 and self.is_writable and not self._slots and not self.closing
+        return self._push_bytes > 0 and self.is_writable and self.is_idle and not self.closing
 
     def drop_pushes(self) -> None:
         """Drops the pushes that wait."""
