@@ -1,8 +1,10 @@
 """What collections ask of a node: limits on the memory of data and of replies."""
 
 import pytest
-from tests.node.cluster import SECOND, encode
+from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.commands.test_users import Talk, hold_back, restart
+
+from quorate.node.limits import NodeLimits
 
 
 def test_maxmemory_refuses_writes_that_add_data(cluster):
@@ -102,16 +104,18 @@ def test_sets_beside_local_commands_in_a_transaction(cluster):
     ],
     ids=" ".join,
 )
-def test_writes_that_repeat_a_long_member_wait_for_their_first_replies(cluster, lines):
+def test_writes_that_repeat_a_long_member_wait_for_their_first_replies(lines):
     """A node executed the whole pipeline of a client that did not read, and kept all replies."""
-    server, long = cluster.leader, "x" * 1_000_000
+    limits = NodeLimits(connection_pending_bytes=200_000, connection_output_bytes=50_000)
+    cluster = Cluster(1, limits=limits)
+    server, long = cluster.run_until_led(), "x" * 50_000
     client = server.connect()
     assert Talk(cluster, server)(f"RPUSH list {long}", f"GEOADD places 0 0 {long}") == [1, 1]
     pipeline = b"".join(encode(*line.split()) for line in lines)
     client.let_replies_pile_up()
     client.send_raw(pipeline * 100)
     cluster.run(SECOND)
-    assert client.unsent < 20 * len(long)
+    assert client.unsent < 8 * len(long)
     client.go_on_reading()
     cluster.run(SECOND)
     assert client.take().count(long.encode()) == 100

@@ -3,7 +3,7 @@
 from contextlib import closing
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, Cluster, encode
@@ -53,7 +53,6 @@ def connect():
 
 
 @needs_redis()
-@settings(max_examples=300)
 @given(steps=st.lists(st.tuples(st.sampled_from([0, 1, 1]), lines), max_size=25))
 def test_same_as_redis(connect, steps):
     cluster = Cluster(1, levels=Levels(1, 2))

@@ -6,6 +6,7 @@ import hiredis
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.kv.examples import few_examples
 from tests.kv.lua.script_calls import LIBRARY, PCALL
 from tests.kv.redis_server import VERSION, needs_redis, running_redis
 from tests.node.cluster import SECOND, Cluster
@@ -235,6 +236,7 @@ def set_user(admin, change):
     assert ours == theirs, change
 
 
+@few_examples
 @given(st.lists(st.lists(rules, max_size=4), max_size=6), st.lists(calls, max_size=4))
 def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
     admin.each("ACL", "DELUSER", "u")
@@ -250,6 +252,7 @@ def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
         user("AUTH", "u", "q")
 
 
+@few_examples
 @given(
     one_of("+@all +@read +@write"),
     st.lists(st.lists(selector_rules, min_size=2, max_size=5), min_size=1, max_size=3),

@@ -10,4 +10,7 @@ Each module has a `NodeFamily`, and `catalogue` lists them. A command is one def
 Behind syntax, flags and summary stand the traits (`node.traits`). The function gets a `NodeContext`
 and the arguments as bytes; if the syntax has optional ones, it takes any number. It returns a
 reply, a request or a wait (`CommandResult`), or raises a `CommandError`.
+
+A command that takes a password also needs a rule in `connections.shown_arguments`, which hides
+passwords from `SLOWLOG` and `MONITOR` even in calls that are wrong.
 """

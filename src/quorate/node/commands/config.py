@@ -1,20 +1,24 @@
 """`CONFIG`: the settings that programs ask a Redis for."""
 
+import re
+
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
-from quorate.kv.formats.entries import encode_request
+from quorate.kv.formats.entries import (
+    GREATEST_COMPARE_PERIOD_S,
+    ChosenSetting,
+    SetComparePeriod,
+    SetMaxMemory,
+    SetMaxWork,
+    encode_request,
+)
 from quorate.kv.table.glob import glob_matches
 from quorate.kv.table.subcommands import UNKNOWN, WRONG_NUMBER, Subcommands
+from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.requests import Write, printable
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
-from quorate.node.parsing.cluster_settings import (
-    parse_between,
-    parse_setting,
-    set_failed,
-    sets_cluster_setting,
-)
 from quorate.node.parsing.definition import (
     Admission,
     Barrier,
@@ -22,7 +26,7 @@ from quorate.node.parsing.definition import (
     NodeFamily,
 )
 from quorate.node.traits import Trait
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
@@ -42,6 +46,29 @@ _RANGES = {
     "slowlog-max-len": (0, MAX_SLOW_LOG_LENGTH),
 }
 """The settings that a node lets change until it stops, with their least and greatest values."""
+_LEVELS = {
+    b"maxmemory": Since.MAX_MEMORY,
+    b"max-work-ms": Since.WORK_CEILING,
+    b"compare-period-s": Since.COMPARISON,
+}
+"""The settings that belong to the cluster, with the feature level that adds each."""
+_UNITS = {
+    b"": 1,
+    b"b": 1,
+    b"k": 10**3,
+    b"m": 10**6,
+    b"g": 10**9,
+    b"kb": 2**10,
+    b"mb": 2**20,
+    b"gb": 2**30,
+}
+_size = re.compile(rb"([0-9]{1,19})([kmg]?b?)").fullmatch
+_POLICY = (b"maxmemory-policy", b"noeviction")
+
+
+def _sets_cluster_setting(arguments: list[bytes], level: int) -> bool:
+    """Whether a call sets one of `_LEVELS`, alone or with the only policy that there is."""
+    return _name_and_value(arguments, level) is not None
 
 
 @SETTINGS.command(
@@ -50,7 +77,7 @@ _RANGES = {
     "Settings that clients ask for.",
     Trait.READS_SETTINGS,
     subcommands=_CONFIG,
-    admission=Admission(is_write=sets_cluster_setting),
+    admission=Admission(is_write=_sets_cluster_setting),
 )
 def config(context: NodeContext, *arguments: bytes) -> CommandResult:
     return _CONFIG.execute(context, arguments)
@@ -77,7 +104,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
 def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
     """A setting of the cluster is a write. Those of the meter hold until the node stops."""
     if not context.is_queued:
-        setting = parse_setting(context.arguments, context.level, context.state.user)
+        setting = _parse_setting(context.arguments, context.level, context.state.user)
         if setting is not None:
             context.connection.auth.forget_read_index()  # the client has to see its own change
             return Barrier(Write(encode_request(setting)))
@@ -154,8 +181,8 @@ def _set(settings: dict[str, str], pairs: list[tuple[bytes, bytes]], meter: Mete
             _check(settings, name, value)
             continue
         if setting in numbers:
-            raise set_failed(setting, "duplicate parameter")
-        numbers[setting] = parse_between(setting, value, *_RANGES[setting])
+            raise _set_failed(setting, "duplicate parameter")
+        numbers[setting] = _parse_between(setting, value, *_RANGES[setting])
     slow_log, events = meter.slow_log, meter.events
     events.threshold_ms = numbers.get("latency-monitor-threshold", events.threshold_ms)
     slow_log.threshold_us = numbers.get("slowlog-log-slower-than", slow_log.threshold_us)
@@ -167,11 +194,56 @@ def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
     shown = printable(name)
     present = settings.get(shown.lower())
     if present is None and shown.lower() in {"max-work-ms", "compare-period-s"}:
-        raise set_failed(
+        raise _set_failed(
             shown, f"it needs level {Since.WORK_CEILING}, and this cluster has an earlier one"
         )
     if present is None:
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{shown}'")
     if printable(value).lower() != present:
         advice = _ADVICE.get(shown.lower(), "what can be chosen is an option of `quorate serve`")
-        raise set_failed(shown, f"it is '{present}'; {advice}")
+        raise _set_failed(shown, f"it is '{present}'; {advice}")
+
+
+# ---------------------------------------------------------------------- settings of the cluster
+
+
+def _name_and_value(arguments: list[bytes], level: int) -> tuple[bytes, bytes] | None:
+    if len(arguments) not in {4, 6} or arguments[1].upper() != b"SET":
+        return None
+    pairs = [(arguments[n].lower(), arguments[n + 1].lower()) for n in range(2, len(arguments), 2)]
+    match [pair for pair in pairs if pair != _POLICY]:
+        case [(name, value)] if name in _LEVELS and level >= _LEVELS[name]:
+            return name, value
+        case _:
+            return None
+
+
+def _parse_setting(arguments: list[bytes], level: int, user: str) -> ChosenSetting | None:
+    """Returns the write that sets one of `_LEVELS`; None for any other call."""
+    match _name_and_value(arguments, level):
+        case (b"maxmemory", value):
+            found = _size(value)
+            if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:
+                raise _set_failed("maxmemory", "argument must be a memory value")
+            return SetMaxMemory(user, size)
+        case (b"compare-period-s", value):
+            period_s = _parse_between("compare-period-s", value, 0, GREATEST_COMPARE_PERIOD_S)
+            return SetComparePeriod(user, period_s)
+        case (_, value):
+            time_ms = _parse_between("max-work-ms", value, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS)
+            return SetMaxWork(user, time_ms)
+        case _:
+            return None
+
+
+def _parse_between(setting: str, value: bytes, least: int, most: int) -> int:
+    """Returns the number that a setting is to get, or raises `CommandError`."""
+    if not is_integer(value):
+        raise _set_failed(setting, "argument couldn't be parsed into an integer")
+    if not least <= int(value) <= most:
+        raise _set_failed(setting, f"argument must be between {least} and {most} inclusive")
+    return int(value)
+
+
+def _set_failed(setting: str, reason: str) -> CommandError:
+    return CommandError(f"CONFIG SET failed (possibly related to argument '{setting}') - {reason}")
