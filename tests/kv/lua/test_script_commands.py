@@ -7,6 +7,8 @@ from tests.kv.redis_server import needs_redis
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data.script_store import MAX_EVALUATED_SCRIPTS, MAX_FUNCTIONS, sha_of
+from quorate.kv.old_levels.scripts import FORBIDDEN
+from quorate.protocol.command_kinds import NO_SCRIPT
 from quorate.protocol.replies import NULL_ARRAY, OK
 
 ENDLESS = "redis.call('INCR', 'n') while true do end"
@@ -133,3 +135,23 @@ def test_watch_sees_only_writes_that_stand():
 def test_script_makes_no_key_that_clients_cannot_name():
     reply = Server().write("EVAL", "return redis.pcall('SET', ARGV[1], 1)", 0, bytes(70_000))
     assert "key exceeds" in reply.text
+
+
+BARRED_FROM_LEVEL_7 = (
+    "LATENCY MONITOR QUORATE.ACKNOWLEDGE QUORATE.ASK QUORATE.BACKUP QUORATE.COMPARE QUORATE.DATE "
+    "QUORATE.LEVEL QUORATE.MEMBER QUORATE.SNAPSHOT"
+)
+
+
+@pytest.mark.parametrize(
+    ("level", "only_here"), [(6, "COMMAND INFO LASTSAVE ONCE"), (7, BARRED_FROM_LEVEL_7)]
+)
+def test_commands_that_are_not_allowed_belong_to_a_level(level, only_here):
+    """The flag `noscript` on a further command changes the reply to an entry, and so the level."""
+    server = Server(level)
+    refused = {
+        name
+        for name in NO_SCRIPT | FORBIDDEN
+        if "not allowed" in server.write("EVAL", "redis.call(ARGV[1])", 0, name).text
+    }
+    assert refused == {*only_here.encode().split(), *(NO_SCRIPT & FORBIDDEN)}

@@ -14,6 +14,7 @@ from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import too_much_work
+from quorate.protocol.command_kinds import NO_SCRIPT
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
@@ -47,7 +48,7 @@ def time(context: Context) -> Reply:
 _CALLABLE: Final = {
     name: command
     for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
-    if name not in FORBIDDEN
+    if "noscript" not in command.flags
 }
 
 
@@ -153,7 +154,7 @@ class ScriptHost:
         """Whether the user has the permissions for a call; None if there is no such command."""
         command = self._find(arguments)
         if command is None:
-            return False if arguments[0] in FORBIDDEN else None
+            return False if self._is_forbidden(arguments[0]) else None
         try:
             self._check_permission(command, arguments)
         except CommandError:
@@ -170,6 +171,9 @@ class ScriptHost:
         command = _CALLABLE.get(arguments[0])
         return command if command is not None and command.level <= self._context.level else None
 
+    def _is_forbidden(self, name: bytes) -> bool:
+        return name in (NO_SCRIPT if self._context.level >= Since.NOSCRIPT_FLAG else FORBIDDEN)
+
     def _check_permission(self, command: Command, arguments: list[bytes]) -> None:
         check = self._context.check_permission
         if check is not None:
@@ -183,7 +187,7 @@ class ScriptHost:
         """Returns the command of a call, after the checks of Redis in their order."""
         command = self._find(arguments)
         if command is None:
-            if arguments[0] in FORBIDDEN:
+            if self._is_forbidden(arguments[0]):
                 raise CommandError("This Redis command is not allowed from script")
             raise CommandError("Unknown Redis command called from script")
         try:
