@@ -24,38 +24,47 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from quorate import compilation, old_paths  # noqa: F401 - first: they choose how modules are loaded
-from quorate.client.clerk.asynchronous import AsyncClerk
-from quorate.client.clerk.blocking import Clerk
-from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle
-from quorate.client.clerk.handles.hashes import HashHandle
-from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
-from quorate.client.clerk.handles.lists import ListHandle
-from quorate.client.clerk.handles.modes import Async, Blocking, InAsyncTransaction, InTransaction
-from quorate.client.clerk.handles.sets import SetHandle
-from quorate.client.clerk.handles.sorted_sets import Scored, SortedSetHandle
-from quorate.client.clerk.transactions import AsyncTransaction, Transaction
-from quorate.client.core.clerk.pending import Pending
-from quorate.client.core.errors import (
-    AccessError,
-    AuthenticationError,
-    ClerkError,
-    CommandError,
-    NoPermissionError,
-    NotExecutedError,
-    OutcomeUnknownError,
-    OutOfMemoryError,
-    PartlyExecutedError,
-    ReplyLostError,
-    ScriptError,
-    SessionExpiredError,
-    SessionMisusedError,
-    TlsError,
-    TooManyCallsError,
-    TooManySessionsError,
-    UnavailableError,
-    WrongClusterError,
-)
-from quorate.client.core.settings import ClerkSettings
+
+if TYPE_CHECKING:
+    from quorate.client.clerk.asynchronous import AsyncClerk
+    from quorate.client.clerk.blocking import Clerk
+    from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle
+    from quorate.client.clerk.handles.hashes import HashHandle
+    from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
+    from quorate.client.clerk.handles.lists import ListHandle
+    from quorate.client.clerk.handles.modes import (
+        Async,
+        Blocking,
+        InAsyncTransaction,
+        InTransaction,
+    )
+    from quorate.client.clerk.handles.sets import SetHandle
+    from quorate.client.clerk.handles.sorted_sets import Scored, SortedSetHandle
+    from quorate.client.clerk.transactions import AsyncTransaction, Transaction
+    from quorate.client.core.clerk.pending import Pending
+    from quorate.client.core.errors import (
+        AccessError,
+        AuthenticationError,
+        ClerkError,
+        CommandError,
+        NoPermissionError,
+        NotExecutedError,
+        OutcomeUnknownError,
+        OutOfMemoryError,
+        PartlyExecutedError,
+        ReplyLostError,
+        ScriptError,
+        SessionExpiredError,
+        SessionMisusedError,
+        TlsError,
+        TooManyCallsError,
+        TooManySessionsError,
+        UnavailableError,
+        WrongClusterError,
+    )
+    from quorate.client.core.settings import ClerkSettings
+    from quorate.client.redis_py.blocking import Redis as Redis
+    from quorate.server.replicated_machine import ReplicatedMachine
 
 __all__ = [
     "AccessError",
@@ -100,25 +109,37 @@ __all__ = [
 
 __version__: str
 
-if TYPE_CHECKING:
-    from quorate.client.redis_py.blocking import Redis as Redis
-    from quorate.server.replicated_machine import ReplicatedMachine
-else:  # a type checker would otherwise accept any name as an attribute
+_HOMES = (
+    "client.core.errors",
+    "client.core.settings",
+    "client.core.clerk.pending",
+    "client.clerk.handles.modes",
+    "client.clerk.handles.geo",
+    "client.clerk.handles.sorted_sets",
+    "client.clerk.handles.source",
+    "client.clerk.transactions",
+    "client.clerk.blocking",
+    "client.clerk.asynchronous",
+    "server.replicated_machine",
+)
+"""The modules with the names of `__all__`, light ones first.
+
+A name is imported at its first use, because each import of a part of Quorate runs this module.
+"""
+
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an attribute
 
     def __getattr__(name: str) -> object:
-        # Imported here because it would make every `import quorate` slower.
         if name == "__version__":
-            from importlib.metadata import version  # noqa: PLC0415
-
-            return version("quorate")
-        if name == "ReplicatedMachine":
-            from quorate.server.replicated_machine import ReplicatedMachine  # noqa: PLC0415
-
-            return ReplicatedMachine
-        if name == "Redis":
-            from quorate.client.redis_py.blocking import Redis  # noqa: PLC0415
-
-            return Redis
+            return import_module("importlib.metadata").version("quorate")
         if name == "asyncio":  # as `redis.asyncio` after `import redis`
             return import_module("quorate.asyncio")
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        if name != "Redis" and name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        homes = ["client.redis_py.blocking"] if name == "Redis" else _HOMES
+        modules = (import_module(f"quorate.{home}") for home in homes)
+        globals()[name] = next(getattr(module, name) for module in modules if hasattr(module, name))
+        return globals()[name]
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -37,3 +37,14 @@ def test_package_runs_as_command():
 def test_each_dependency_has_a_lowest_version():
     script = Path(__file__).parents[2] / "scripts/lowest_versions"
     assert "lupa==2.8" in run_python(script).split()
+
+
+def test_clients_load_nothing_of_a_node():
+    program = (
+        "import sys, quorate; print('quorate.client' in sys.modules); "
+        "import quorate.redis; from quorate import AsyncClerk; print(*sys.modules)"
+    )
+    was_eager, *modules = run_python("-c", program).split()
+    assert was_eager == "False"
+    of_nodes = ("lupa", "quorate.kv", "quorate.node", "quorate.raft", "quorate.storage")
+    assert not [name for name in modules if name.startswith(of_nodes)]
