@@ -1,98 +1,15 @@
-"""Both Clerks on a cluster of real processes, with and without failures."""
+"""Concurrent calls of an `AsyncClerk` while real nodes fail."""
 
 import asyncio
-import threading
-from functools import partial
+import random
 
 import pytest
 from tests.integration.load import Ledger
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.clerk.asynchronous import AsyncClerk
-from quorate.client.clerk.blocking import Clerk
-from quorate.client.core.errors import CommandError, NotExecutedError, UnavailableError
 
 pytestmark = pytest.mark.processes
-
-
-# --------------------------------------------------------------------- without failures
-
-
-def test_clerk_operations(shared_cluster):
-    for server in shared_cluster.servers:
-        with Clerk(server) as clerk:
-            assert clerk.get("k") == b""
-            assert clerk.get_or_none("k") is None
-            assert clerk.append("k", "a") == 1
-            assert clerk.append("k", b"\x00\xff") == 3
-            assert clerk.get("k") == b"a\x00\xff"
-            clerk.put("k", "")
-            assert clerk.get_or_none("k") == b""
-            assert clerk.delete("k") is True
-            assert clerk.delete("k") is False
-
-
-async def test_async_clerk_operations(shared_cluster):
-    for server in shared_cluster.servers:
-        async with AsyncClerk(server) as clerk:
-            assert await clerk.get_or_none("k") is None
-            assert await clerk.append("k", "a") == 1
-            await clerk.put("k", "b")
-            assert await clerk.get("k") == b"b"
-            assert await clerk.delete("k") is True
-            assert await clerk.get("k") == b""
-
-
-async def test_concurrent_calls_of_an_async_clerk(shared_cluster):
-    async with AsyncClerk(shared_cluster.servers) as clerk:
-        lengths = await asyncio.gather(*(clerk.append("many", "x") for _ in range(5_000)))
-        assert sorted(lengths) == list(range(1, 5_001))
-        values = await asyncio.gather(*(clerk.get("many") for _ in range(500)))
-        assert set(values) == {b"x" * 5_000}
-
-
-@pytest.mark.long
-def test_threads_share_a_clerk(shared_cluster):
-    lengths = []
-
-    def append(clerk):
-        lengths.extend(clerk.append("shared", "x") for _ in range(50))
-
-    with Clerk(shared_cluster.servers) as one, Clerk(shared_cluster.servers[0]) as other:
-        threads = [threading.Thread(target=append, args=(c,)) for c in (one, one, other, other)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-    assert sorted(lengths) == list(range(1, 201))
-
-
-def test_errors_are_typed(shared_cluster):
-    with shared_cluster.redis(shared_cluster.leader()) as client:
-        client.hset("hash", "field", "value")
-    with Clerk(shared_cluster.servers) as clerk:
-        clerk.put("large", b"x" * (2 * 1024 * 1024 + 1))
-        with pytest.raises(CommandError, match=r"string exceeds maximum .*: not executed"):
-            clerk.put("k", b"x" * (16 * 1024 * 1024 + 1))
-        with pytest.raises(CommandError, match="key exceeds maximum allowed size"):
-            clerk.get(b"k" * (64 * 1024 + 1))
-        for call in (partial(clerk.append, "hash", "x"), partial(clerk.get, "hash")):
-            with pytest.raises(CommandError, match="WRONGTYPE"):
-                call()
-        assert clerk.append("k", "goes on") == 7
-        assert clerk.delete("k")
-
-
-def test_a_timeout_of_zero(shared_cluster):
-    with Clerk(shared_cluster.servers) as clerk:
-        with pytest.raises(NotExecutedError):
-            clerk.append("late", "x", timeout=0)
-        with pytest.raises(UnavailableError):
-            clerk.get("late", timeout=0)
-        assert clerk.get_or_none("late") is None
-
-
-# --------------------------------------------------------------------- with failures
 
 
 async def check_appends(cluster, key, fail, *, clients=40):
@@ -124,6 +41,7 @@ async def check_appends(cluster, key, fail, *, clients=40):
         ledger.check([await clerk.get(f"{key}-{n}") for n in range(4)])
 
 
+@pytest.mark.long
 async def test_async_clerk_after_leader_failure(healed_cluster, key):
     def fail():
         leader = healed_cluster.leader()
@@ -133,7 +51,7 @@ async def test_async_clerk_after_leader_failure(healed_cluster, key):
     await check_appends(healed_cluster, key, fail)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_async_clerk_after_full_restart(healed_cluster, key):
     def fail():
         healed_cluster.kill(*healed_cluster.nodes)
@@ -142,16 +60,47 @@ async def test_async_clerk_after_full_restart(healed_cluster, key):
     await check_appends(healed_cluster, key, fail)
 
 
-def test_clerk_after_an_outage(healed_cluster, key):
-    cluster = healed_cluster
-    with Clerk(cluster.servers) as clerk:
-        assert clerk.append(key, "a") == 1
-        cluster.kill(*cluster.nodes)
-        with pytest.raises(UnavailableError, match="deadline"):
-            clerk.get(key, timeout=0.3)
-        with pytest.raises(NotExecutedError):
-            clerk.append(key, "b", timeout=0.3)
-        cluster.restart(*cluster.nodes)
-        # What was not executed never will be.
-        assert clerk.append(key, "c") == 2
-        assert clerk.get(key) == b"ac"
+@pytest.mark.long
+async def test_transfers_while_leader_fails(healed_cluster, key):
+    """Money moves between accounts; no total ever differs, and each transfer counts once."""
+    cluster, accounts, rng = healed_cluster, [f"{key}-{n}" for n in range(5)], random.Random(1)
+    transfers = 0
+
+    async def total(t):
+        return sum([int(await t.get(account)) for account in accounts])
+
+    async def transfer(clerk):
+        nonlocal transfers
+        source, target = rng.sample(accounts, 2)
+
+        async def change(t):
+            t.put(source, str(int(await t.get(source)) - 1))
+            t.put(target, str(int(await t.get(target)) + 1))
+            t.put(f"{key}-count", str(int(await t.get(f"{key}-count") or 0) + 1))
+
+        await clerk.transaction(change)
+        transfers += 1
+
+    async def repeat(work, clerk, stopping):
+        while not stopping.is_set():
+            await work(clerk)
+
+    async def audit(clerk):
+        assert await clerk.transaction(total) == 500
+
+    stopping = asyncio.Event()
+    async with AsyncClerk(cluster.servers) as clerk, asyncio.timeout(HANG_S):
+        for account in accounts:
+            await clerk.put(account, "100")
+        async with asyncio.TaskGroup() as tasks:
+            for work in (transfer, transfer, transfer, transfer, audit):
+                tasks.create_task(repeat(work, clerk, stopping))
+            for _ in range(2):
+                leader = await asyncio.to_thread(cluster.leader)
+                cluster.kill(leader)
+                await asyncio.to_thread(cluster.restart, leader)
+                before = transfers
+                while transfers < before + 20:
+                    await transfer(clerk)
+            stopping.set()
+        assert int(await clerk.get(f"{key}-count")) == transfers

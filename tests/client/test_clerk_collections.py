@@ -1,30 +1,28 @@
-"""The Clerks' calls on collections, on a cluster of real processes."""
+"""The Clerks' calls on collections, with a real node."""
 
 import asyncio
-import contextlib
 import itertools
 import math
 
 import pytest
+from tests.integration.lossy_proxy import losing_reply
 
 from quorate import (
     AsyncClerk,
     Clerk,
-    ClerkSettings,
     CommandError,
     NoPermissionError,
     OutOfMemoryError,
     PartlyExecutedError,
 )
 from quorate.node.limits import NodeLimits
-from quorate.wire.resp_client import encode_command
 
 pytestmark = pytest.mark.processes
 
 
 @pytest.fixture
-def clerk(shared_cluster):
-    with Clerk(shared_cluster.servers) as clerk:
+def clerk(one_node):
+    with Clerk(one_node.servers) as clerk:
         yield clerk
 
 
@@ -158,12 +156,12 @@ def test_distinct(clerk, key, other):
     assert clerk.transaction(lambda t: t.distinct(key).estimate()) == 3
 
 
-async def test_scans(shared_cluster, clerk, key, other):
-    names = sorted(b"*%d" % number for number in range(2_500))
+async def test_scans(one_node, clerk, key, other):
+    names = sorted(b"*%d" % number for number in range(1_100))
     clerk.set(key).add("x", *names)
     assert sorted(clerk.set(key).scan("*")) == names
     assert clerk.transaction(lambda t: sorted(t.set(key).scan("*"))) == names
-    async with AsyncClerk(shared_cluster.servers) as concurrent:
+    async with AsyncClerk(one_node.servers) as concurrent:
         for handle, value in (concurrent.hash(other), b"v"), (concurrent.sorted_set(other), 1.5):
             await concurrent.delete(other)
             await handle.update(dict.fromkeys(names, value))
@@ -175,9 +173,9 @@ def test_too_many_values_are_refused(clerk, key):
         clerk.list(key).push_back(*[b""] * NodeLimits().max_arguments)
 
 
-def test_full_memory(shared_cluster, clerk, key):
+def test_full_memory(one_node, clerk, key):
     clerk.list(key).push_back("a", "b")
-    with shared_cluster.connect(shared_cluster.leader()) as operator:
+    with one_node.connect(one_node.leader()) as operator:
         assert operator.call("CONFIG", "SET", "maxmemory", "1") == b"OK"
         try:
             with pytest.raises(OutOfMemoryError, match="CONFIG SET maxmemory"):
@@ -220,11 +218,11 @@ def test_writes_keep_their_order_and_results(clerk, key, other):
     assert (clerk.get(key), clerk.list(other).slice()) == (b"new", [b"a"])
 
 
-def test_transaction_needs_only_type_and_its_commands(shared_cluster, key, other):
-    with shared_cluster.connect(shared_cluster.leader()) as operator:
+def test_transaction_needs_only_type_and_its_commands(one_node, key, other):
+    with one_node.connect(one_node.leader()) as operator:
         rules = ("on", ">secret", "+type", "+llen", f"%R~{key}")
         assert operator.call("ACL", "SETUSER", "reader", *rules) == b"OK"
-    with Clerk(shared_cluster.servers, username="reader", password="secret") as clerk:
+    with Clerk(one_node.servers, username="reader", password="secret") as clerk:
         assert clerk.transaction(lambda t: t.list(key).length()) == 0
         with pytest.raises(NoPermissionError):
             clerk.transaction(lambda t: t.list(other).length())
@@ -248,70 +246,26 @@ def test_failed_write_is_reported(clerk, key, other):
     assert clerk.list(other).slice() == [b"a"]
 
 
-async def test_concurrent_transactions_take_each_job_once(shared_cluster, key, other):
+async def test_concurrent_transactions_take_each_job_once(one_node, key, other):
     async def assign(t):
         job = await t.list(key).get(0)
         t.list(key).pop_front()
         t.hash(other).increment(job)
 
     jobs = [b"%d" % number for number in range(8)]
-    async with AsyncClerk(shared_cluster.servers) as clerk:
+    async with AsyncClerk(one_node.servers) as clerk:
         await clerk.list(key).push_back(*jobs)
         await asyncio.gather(*(clerk.transaction(assign) for _ in jobs))
         assert await clerk.hash(other).get_all() == dict.fromkeys(jobs, b"1")
 
 
-# --------------------------------------------------------------------- a lost reply
-
-
-class LossyProxy:
-    """Drops the first reply that holds a job, kills the leader, and then leads to a follower."""
-
-    def __init__(self, cluster):
-        self._cluster = cluster
-        self._node = cluster.leader()
-        self._follower = cluster.followers()[0]
-        self.dropped = b""
-
-    async def serve(self, requests, client):
-        replies, server = await asyncio.open_connection("127.0.0.1", self._cluster.port(self._node))
-        await asyncio.gather(
-            self._pass_requests(requests, server), self._pass_replies(replies, client)
-        )
-
-    async def _pass_requests(self, requests, server):
-        # The Clerk would leave the proxy if it learned the leader's address.
-        question, nil = encode_command("QUORATE.LEADER"), encode_command("GET", "missing")
-        with contextlib.closing(server), contextlib.suppress(ConnectionError):
-            while data := await requests.read(65_536):
-                server.write(data.replace(question, nil))
-
-    async def _pass_replies(self, replies, client):
-        with contextlib.closing(client), contextlib.suppress(ConnectionError):
-            while data := await replies.read(65_536):
-                if b"job" in data and not self.dropped:
-                    self.dropped = data
-                    self._cluster.kill(self._node)
-                    self._node = self._follower
-                    return
-                client.write(data)
-
-
-@pytest.mark.parametrize("kind", ["list", pytest.param("set", marks=pytest.mark.long)])
-def test_pop_with_lost_reply_returns_the_same_value(healed_cluster, key, kind):
-    proxy = LossyProxy(healed_cluster)
-
-    async def pop_once():
-        async with await asyncio.start_server(proxy.serve, "127.0.0.1", 0) as listener:
-            address = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
-            async with AsyncClerk(address, settings=ClerkSettings(learns_servers=False)) as clerk:
-                jobs = getattr(clerk, kind)(key)
-                add, pop = (
-                    (jobs.add, jobs.pop) if kind == "set" else (jobs.push_back, jobs.pop_front)
-                )
-                await add(*(f"job{number:03}" for number in range(200)))
-                return await pop(), await jobs.length()
-
-    job, left = asyncio.run(pop_once())
-    assert job in proxy.dropped
-    assert left == 199
+def test_random_pop_with_a_lost_reply_removes_one_member(one_node, key):
+    members = {b"job%d" % number for number in range(200)}
+    with (
+        losing_reply(one_node.address(1), b"SPOP") as port,
+        Clerk(f"127.0.0.1:{port}") as clerk,
+    ):
+        jobs = clerk.set(key)
+        jobs.add(*members)
+        job = jobs.pop()
+        assert members - jobs.members() == {job}

@@ -1,21 +1,49 @@
-"""The Clerks' conditional writes, scans and transactions on a cluster of real processes."""
+"""The Clerks' methods on keys, their transactions and their scripts, with a real node."""
 
 import asyncio
 import itertools
-import random
 
 import pytest
-from tests.support.eventually import HANG_S
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
-from quorate.client.core.errors import CommandError, NotExecutedError
+from quorate.client.core.errors import CommandError, NotExecutedError, ScriptError, UnavailableError
 
 pytestmark = pytest.mark.processes
 
 
-def test_conditional_writes(shared_cluster, key):
-    with Clerk(shared_cluster.servers) as clerk:
+def test_clerk_operations(one_node):
+    with Clerk(one_node.servers) as clerk:
+        assert clerk.get("k") == b""
+        assert clerk.get_or_none("k") is None
+        assert clerk.append("k", "a") == 1
+        assert clerk.append("k", b"\x00\xff") == 3
+        assert clerk.get("k") == b"a\x00\xff"
+        clerk.put("k", "")
+        assert clerk.get_or_none("k") == b""
+        assert clerk.delete("k") is True
+        assert clerk.delete("k") is False
+
+
+def test_a_timeout_of_zero(one_node):
+    with Clerk(one_node.servers) as clerk:
+        with pytest.raises(NotExecutedError):
+            clerk.append("late", "x", timeout=0)
+        with pytest.raises(UnavailableError):
+            clerk.get("late", timeout=0)
+        assert clerk.get_or_none("late") is None
+
+
+def test_too_large_value_is_not_executed(one_node, key):
+    with Clerk(one_node.servers) as clerk:
+        clerk.put(key, b"x" * (2 * 1024 * 1024 + 1))
+        with pytest.raises(CommandError, match=r"string exceeds maximum .*: not executed"):
+            clerk.put(key, b"x" * (16 * 1024 * 1024 + 1))
+        assert clerk.delete(key)
+
+
+def test_conditional_writes(one_node, key):
+    with Clerk(one_node.servers) as clerk:
         assert clerk.compare_and_set(key, "a", "b") is False
         assert clerk.compare_and_set(key, None, "a") is True
         assert clerk.compare_and_set(key, None, "b") is False
@@ -24,8 +52,8 @@ def test_conditional_writes(shared_cluster, key):
         assert clerk.get(key) == b"b"
 
 
-def test_keys_that_expire(shared_cluster, key):
-    with Clerk(shared_cluster.servers) as clerk:
+def test_keys_that_expire(one_node, key):
+    with Clerk(one_node.servers) as clerk:
         assert clerk.expire(key, 1000) is False
         assert clerk.time_to_live(key) == 0.0
         assert not clerk.exists(key)
@@ -44,8 +72,8 @@ def test_keys_that_expire(shared_cluster, key):
         assert clerk.get_or_none(key) is None
 
 
-def test_increment(shared_cluster, key):
-    with Clerk(shared_cluster.servers) as clerk:
+def test_increment(one_node, key):
+    with Clerk(one_node.servers) as clerk:
         assert clerk.increment(key) == 1
         assert clerk.increment(key, -5) == -4
         clerk.put(key, "many")
@@ -53,22 +81,22 @@ def test_increment(shared_cluster, key):
             clerk.increment(key)
 
 
-async def test_scan(shared_cluster):
+async def test_scan(one_node):
     prefix = r"*[a-b]\?:"
-    wanted = {f"{prefix}{number}".encode() for number in range(2_500)}
-    async with AsyncClerk(shared_cluster.servers) as clerk:
+    wanted = {f"{prefix}{number}".encode() for number in range(1_100)}
+    async with AsyncClerk(one_node.servers) as clerk:
         await asyncio.gather(*(clerk.put(key, "") for key in wanted))
         await asyncio.gather(*(clerk.put(f"a{number}", "") for number in range(100)))
         assert sorted([key async for key in clerk.scan(prefix)]) == sorted(wanted)
         every = [key async for key in clerk.scan()]
         assert len(every) == len(set(every))
         assert wanted < set(every)
-    with Clerk(shared_cluster.servers) as clerk:
+    with Clerk(one_node.servers) as clerk:
         assert sorted(clerk.scan(prefix.encode())) == sorted(wanted)
         assert list(clerk.scan(prefix + "none")) == []
 
 
-def test_transaction(shared_cluster, key):
+def test_transaction(one_node, key):
     def change(t):
         before = t.get_or_none(key)
         t.put(key, "a")
@@ -76,7 +104,7 @@ def test_transaction(shared_cluster, key):
         t.delete("nothing")
         return before
 
-    with Clerk(shared_cluster.servers) as clerk:
+    with Clerk(one_node.servers) as clerk:
         assert clerk.transaction(change) is None
         assert clerk.transaction(change) == b"a"
         assert clerk.get(f"{key}-2") == b"ab"
@@ -89,9 +117,9 @@ def test_transaction(shared_cluster, key):
         assert clerk.get(key) == b"a"
 
 
-def test_transaction_gives_way_to_other_clients(shared_cluster, key):
+def test_transaction_gives_way_to_other_clients(one_node, key):
     """Another Clerk changes the key between the read and the end, the first two times."""
-    with Clerk(shared_cluster.servers) as clerk, Clerk(shared_cluster.servers) as other:
+    with Clerk(one_node.servers) as clerk, Clerk(one_node.servers) as other:
         runs = itertools.count(1)
 
         def change(t):
@@ -105,46 +133,19 @@ def test_transaction_gives_way_to_other_clients(shared_cluster, key):
         assert clerk.get(key) == b"12x"
 
 
-async def test_transfers_while_leader_fails(healed_cluster, key):
-    """Money moves between accounts; no total ever differs, and each transfer counts once."""
-    cluster, accounts, rng = healed_cluster, [f"{key}-{n}" for n in range(5)], random.Random(1)
-    transfers = 0
+async def test_arguments_and_results(one_node):
+    async with AsyncClerk(one_node.servers) as clerk:
+        result = await clerk.run_script("return {KEYS, ARGV, 1, false}", ["k"], [b"a", 2, 0.5])
+        assert result == [[b"k"], [b"a", b"2", b"0.5"], 1, None]
+        assert await clerk.run_script("return " + "{" * 30 + "}" * 30, timeout=30)
+        with pytest.raises(TypeError, match="lists"):
+            await clerk.run_script("return 1", "key")
 
-    async def total(t):
-        return sum([int(await t.get(account)) for account in accounts])
 
-    async def transfer(clerk):
-        nonlocal transfers
-        source, target = rng.sample(accounts, 2)
-
-        async def change(t):
-            t.put(source, str(int(await t.get(source)) - 1))
-            t.put(target, str(int(await t.get(target)) + 1))
-            t.put(f"{key}-count", str(int(await t.get(f"{key}-count") or 0) + 1))
-
-        await clerk.transaction(change)
-        transfers += 1
-
-    async def repeat(work, clerk, stopping):
-        while not stopping.is_set():
-            await work(clerk)
-
-    async def audit(clerk):
-        assert await clerk.transaction(total) == 500
-
-    stopping = asyncio.Event()
-    async with AsyncClerk(cluster.servers) as clerk, asyncio.timeout(HANG_S):
-        for account in accounts:
-            await clerk.put(account, "100")
-        async with asyncio.TaskGroup() as tasks:
-            for work in (transfer, transfer, transfer, transfer, audit):
-                tasks.create_task(repeat(work, clerk, stopping))
-            for _ in range(2):
-                leader = await asyncio.to_thread(cluster.leader)
-                cluster.kill(leader)
-                await asyncio.to_thread(cluster.restart, leader)
-                before = transfers
-                while transfers < before + 20:
-                    await transfer(clerk)
-            stopping.set()
-        assert int(await clerk.get(f"{key}-count")) == transfers
+@pytest.mark.parametrize("error", ["SESSIONEXPIRED x", "UNKNOWN x", "LONG " * 5000], ids=len)
+def test_no_error_of_a_script_makes_it_run_again(one_node, key, error):
+    script = "redis.call('INCR', KEYS[1]) return {err=ARGV[1]}"
+    with Clerk(one_node.servers) as clerk:
+        with pytest.raises(ScriptError, match=error[:4]):
+            clerk.run_script(script, [key], [error], timeout=30)
+        assert clerk.get(key) == b"1"

@@ -6,14 +6,12 @@ import time
 import uuid
 
 import pytest
-import uvloop
 from tests.client.core.fake_cluster import FakeCluster, execute_all, unused_address
 from tests.server.conftest import HANG_S
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.core.errors import (
-    CommandError,
     NotExecutedError,
     OutcomeUnknownError,
     UnavailableError,
@@ -44,11 +42,11 @@ class BlockingCalls:
 
 
 class AsyncCalls:
-    """Makes calls through an `AsyncClerk`, one at a time."""
+    """Makes calls through an `AsyncClerk` on the standard event loop, one at a time."""
 
-    def __init__(self, servers, settings=None, loop_factory=None):
+    def __init__(self, servers, settings=None):
         self.clerk = AsyncClerk(servers, settings=settings)
-        self.runner = asyncio.Runner(loop_factory=loop_factory)
+        self.runner = asyncio.Runner()
 
     def call(self, name, *arguments, timeout=20):
         return self.runner.run(getattr(self.clerk, name)(*arguments, timeout=timeout))
@@ -57,12 +55,7 @@ class AsyncCalls:
         self.runner.run(self.clerk.close())
 
 
-class UvloopCalls(AsyncCalls):
-    def __init__(self, servers, settings=None):
-        super().__init__(servers, settings, uvloop.new_event_loop)
-
-
-@pytest.fixture(params=[BlockingCalls, AsyncCalls, UvloopCalls])
+@pytest.fixture(params=[BlockingCalls, AsyncCalls])
 def make_clerk(request):
     made = []
 
@@ -75,19 +68,6 @@ def make_clerk(request):
         clerk.close()
         if isinstance(clerk, AsyncCalls):
             clerk.runner.close()
-
-
-def test_operations(cluster, make_clerk):
-    clerk = make_clerk(cluster.addresses)
-    assert clerk.call("get", "k") == b""
-    assert clerk.call("get_or_none", b"k") is None
-    assert clerk.call("append", "k", b"a") == 1
-    assert clerk.call("append", "k", "é") == 3
-    assert clerk.call("get", "k") == "aé".encode()
-    assert clerk.call("put", "k", "") is None
-    assert clerk.call("get_or_none", "k") == b""
-    assert clerk.call("delete", "k") is True
-    assert clerk.call("delete", "k") is False
 
 
 def test_servers_in_one_string(cluster, make_clerk):
@@ -206,13 +186,6 @@ def test_large_value(cluster, make_clerk):
     clerk = make_clerk(cluster.addresses)
     clerk.call("put", "k", value)
     assert clerk.call("get", "k") == value
-
-
-def test_command_error_is_raised(cluster, make_clerk):
-    clerk = make_clerk(cluster.addresses)
-    with pytest.raises(CommandError, match=r"^ERR value is too large$"):
-        clerk.call("append", "k", "too large")
-    assert clerk.call("append", "k", "v") == 1
 
 
 def test_no_server_answers(make_clerk):

@@ -1,5 +1,6 @@
-"""The handles of collections, as far as they need no server."""
+"""The methods of the Clerks and their handles, as far as they need no server."""
 
+import inspect
 import math
 import subprocess
 import sys
@@ -7,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate import Clerk, NotExecutedError
+from quorate import AsyncClerk, Clerk, NotExecutedError
 from quorate.runtime.net.local_ports import free_ports
 
 ROOT = Path(__file__).parents[2]
@@ -63,3 +64,11 @@ def test_wrong_calls(clerk, use, error, text):
 def test_wrong_transactions(clerk, change, error, text):
     with pytest.raises(error, match=text):
         clerk.transaction(change)
+
+
+def test_methods_on_keys_are_ordinary_functions():
+    """Programs replace a Clerk in their own tests with `unittest.mock.create_autospec`."""
+    assert inspect.isfunction(vars(Clerk)["put"])
+    assert not inspect.iscoroutinefunction(Clerk.put)
+    assert inspect.iscoroutinefunction(AsyncClerk.put)
+    assert AsyncClerk.put.__doc__ == Clerk.put.__doc__ is not None

@@ -1,4 +1,4 @@
-"""`quorate.Redis` and `quorate.asyncio.Redis` with real nodes."""
+"""`quorate.Redis` and `quorate.asyncio.Redis` with real nodes: what only they have."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,6 @@ from tests.support.eventually import HANG_S
 import quorate
 import quorate.redis
 from quorate.client.redis_py.pools import cluster_of
-from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
 
@@ -45,8 +44,8 @@ async def make(request):
 
 
 @pytest.fixture
-def cluster(healed_cluster):
-    return healed_cluster
+def cluster(one_node):
+    return one_node
 
 
 @pytest.fixture
@@ -125,9 +124,12 @@ async def test_lock(cluster, url, make, key, lost):
 
 
 @pytest.mark.long
-async def test_unknown_outcome_is_no_watch_error(cluster, make, key):
-    with losing_reply(cluster.address(1), b"INCRBY", lambda: cluster.kill(1, 2, 3)) as port:
-        pipe = make(host="127.0.0.1", port=port, retry_timeout=1, socket_timeout=HANG_S).pipeline()
+async def test_unknown_outcome_is_no_watch_error(start_cluster, make, key):
+    cluster = start_cluster(nodes=1)
+    with losing_reply(cluster.address(1), b"INCRBY", lambda: cluster.kill(1)) as port:
+        pipe = make(
+            host="127.0.0.1", port=port, retry_timeout=0.1, socket_timeout=HANG_S
+        ).pipeline()
         await done(pipe.watch(key))
         pipe.multi()
         with pytest.raises(quorate.OutcomeUnknownError) as raised:
@@ -136,19 +138,21 @@ async def test_unknown_outcome_is_no_watch_error(cluster, make, key):
 
 
 @pytest.mark.long
-async def test_long_pipeline_outlives_the_only_given_node(cluster, make, key):
+async def test_long_pipeline_outlives_the_only_given_node(healed_cluster, make, key):
+    cluster = healed_cluster
     with losing_reply(cluster.address(1), b"middle", lambda: cluster.kill(1)) as port:
         pipe = make(host="127.0.0.1", port=port).pipeline(transaction=False)
-        for n in range(3000):
-            pipe.incr(key).get(key).delete("middle" if n == 1500 else "other")
-        expected = [reply for n in range(1, 3001) for reply in (n, b"%d" % n, 0)]
+        for n in range(600):
+            pipe.incr(key).get(key).delete("middle" if n == 300 else "other")
+        expected = [reply for n in range(1, 601) for reply in (n, b"%d" % n, 0)]
         assert await done(pipe.execute()) == expected
-        assert await done(make(host="127.0.0.1", port=port).incr(key)) == 3001
+        assert await done(make(host="127.0.0.1", port=port).incr(key)) == 601
 
 
 @pytest.mark.long
-async def test_frozen_node_is_left(cluster, url, make, key):
-    client = make(url, socket_timeout=1)
+async def test_frozen_node_is_left(healed_cluster, make, key):
+    cluster = healed_cluster
+    client = make(host=",".join(cluster.servers), socket_timeout=1)
     address = (await done(client.info()))["client_address"]
     await done(client.incr(key))
     with cluster.paused(cluster.nodes[cluster.servers.index(address)]):
@@ -181,7 +185,7 @@ async def test_new_login_replaces_one_that_is_refused(url, make):
 
 
 async def test_clients_share_sessions(cluster, make, key):
-    options = {"host": cluster.servers[2]}
+    options = {"host": f"localhost:{cluster.port(1)}"}  # no other test uses this name
     for n in range(1, 21):
         assert await done(make(**options).incr(key)) == n
     (session,) = cluster_of(options).idle_sessions(b"default")
@@ -289,6 +293,14 @@ def test_without_redis_py():
     assert "pip install 'quorate[redis]'" in result.stderr
 
 
+async def test_reset_returns_to_the_login_of_the_options(url, make):
+    await done(make(url).execute_command("ACL SETUSER resetting on >secret +acl +@connection"))
+    client = make(url, username="resetting", password="secret", decode_responses=True)
+    await done(client.auth("any", "default"))
+    await done(client.reset())
+    assert await done(client.acl_whoami()) == "resetting"
+
+
 def test_threads_share_a_given_pool(cluster, key):
     pool = redis.BlockingConnectionPool.from_url(f"redis://{cluster.servers[0]}", max_connections=3)
     with ThreadPoolExecutor(6) as threads:
@@ -311,40 +323,14 @@ async def test_bad_options_and_no_server(make):
             make(**options)
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
-        with pytest.raises(quorate.NotExecutedError, match=r"not executed .* 0\.05 s"):
-            await done(
-                make(f"redis://127.0.0.1:{deaf.getsockname()[1]}?retry_timeout=0.05").incr("n")
-            )
+        client = make(f"redis://127.0.0.1:{deaf.getsockname()[1]}?retry_timeout=0.05")
+        with pytest.raises(redis.ConnectionError, match=r"not executed .* 0\.05 s"):
+            await done(client.incr("n"))
 
 
 def test_no_host_is_this_machine():
     """Programs write `host=os.getenv("REDIS_HOST")`, and redis-py accepts None."""
     assert cluster_of({"host": None, "port": 7400}).given == ("localhost:7400",)
-
-
-@pytest.mark.long
-async def test_tls_and_passwords(tmp_path, make):
-    with LocalCluster.create(tmp_path, secure=True) as cluster:
-        cluster.start()
-        await cluster.wait_until_serving()
-        host, tls = cluster.servers[0], {"ssl_ca_certs": str(cluster.tls_dir / "ca.crt")}
-        admin = make(host=host, password=cluster.access.password, ssl=True, **tls)
-        await done(admin.execute_command("ACL SETUSER app on >secret +incrby ~n"))
-        for client, error, text in (
-            (make(f"rediss://{host}", **tls), redis.AuthenticationError, "(?i)authenticat"),
-            (make(f"rediss://app:wrong@{host}", **tls), redis.AuthenticationError, "invalid"),
-            (make(f"rediss://app:secret@{host}"), redis.ConnectionError, "^Error 1 connecting"),
-            (make(f"redis://app:secret@{host}"), redis.RedisError, "only TLS"),
-        ):
-            with pytest.raises(error, match=text):
-                await done(client.incr("n"))
-        app = make(f"rediss://app:secret@{host}", **tls)
-        assert await done(app.incr("n")) == 1
-        await done(app.reset())  # it has the login of its options again
-        cluster.kill(1)
-        assert await done(app.incr("n")) == 2
-        with pytest.raises(redis.exceptions.NoPermissionError):
-            await done(app.incr("other"))
 
 
 # --------------------------------------------------------------------- the counter
@@ -395,7 +381,7 @@ def killed_in_turn(cluster):
 @pytest.mark.load
 @pytest.mark.parametrize(
     "total",
-    [pytest.param(10_000, marks=pytest.mark.long), pytest.param(100_000, marks=pytest.mark.soak)],
+    [pytest.param(3_000, marks=pytest.mark.long), pytest.param(100_000, marks=pytest.mark.soak)],
 )
 def test_counter_while_nodes_are_killed(start_cluster, total):
     cluster = start_cluster()

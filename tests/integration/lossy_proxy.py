@@ -6,6 +6,12 @@ import socket
 import socketserver
 import threading
 
+from quorate.wire.resp_client import encode_command
+
+# A Clerk would leave the proxy if it learned the leader's address.
+LEADER_QUERY = encode_command("QUORATE.LEADER")
+NIL_QUERY = encode_command("CLIENT", "GETNAME")
+
 
 @contextlib.contextmanager
 def losing_reply(address, marker, then=lambda: None):
@@ -25,7 +31,10 @@ def losing_reply(address, marker, then=lambda: None):
                         then()
                         return
                     is_marked |= marker in data
-                    (self.request if source is node else node).sendall(data)
+                    if source is node:
+                        self.request.sendall(data)
+                    else:
+                        node.sendall(data.replace(LEADER_QUERY, NIL_QUERY))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         server.daemon_threads = True

@@ -6,8 +6,9 @@ import subprocess
 import sys
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE, error_of, quorate
+from tests.support.running import QUORATE, error_of
 
 pytestmark = pytest.mark.processes
 

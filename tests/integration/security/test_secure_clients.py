@@ -15,7 +15,7 @@ from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of, quorate
 
-from quorate import AsyncClerk, AuthenticationError, Clerk, NoPermissionError, TlsError
+from quorate import AsyncClerk, Clerk, NoPermissionError, TlsError
 from quorate.cli.shell.session import NoServerError, Session
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -92,14 +92,6 @@ async def test_large_values(cluster):
             assert blocking.get("two") == value
 
 
-def test_refusals_end_calls_without_a_timeout(cluster, ca):
-    servers = cluster.servers
-    both_clerks_raise(TlsError, "accepts only TLS", servers)
-    both_clerks_raise(TlsError, "not trusted", servers, tls=True)
-    both_clerks_raise(AuthenticationError, "NOAUTH", servers, ca=ca)
-    both_clerks_raise(AuthenticationError, "WRONGPASS", servers, ca=ca, password="wrong")
-
-
 def test_one_bad_certificate_fails_no_call(cluster, ca):
     misnamed = cluster.servers[0].replace(LOOPBACK, "localhost")
     both_clerks_raise(TlsError, "not valid for 'localhost'", misnamed, ca=ca)
@@ -125,16 +117,6 @@ def test_node_that_asks_for_certificates(tmp_path):
         cert, key, _ = CertificateAuthority.create(tmp_path / "other").issue("client")
         both_clerks_raise(TlsError, "does not trust", strict.servers, ca=ca, cert=cert, key=key)
         assert run(strict, "put k v").stdout == b"OK\n"
-
-
-@pytest.mark.long
-def test_clerk_logs_in_again_after_all_nodes_were_killed(cluster, ca):
-    with Clerk(cluster.servers, ca=ca, username="app", password="secret") as clerk:
-        clerk.put("app:kept", "v")
-        cluster.kill(*cluster.running)
-        cluster.start()
-        clerk.put("app:copy", clerk.get("app:kept"))
-    eventually(lambda: all(asyncio.run(cluster.statuses())), "all nodes answer")
 
 
 # --------------------------------------------------------------------- commands

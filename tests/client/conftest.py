@@ -1,0 +1,10 @@
+import pytest
+from tests.support.cluster import Cluster
+
+
+@pytest.fixture(scope="session")
+def one_node(tmp_path_factory):
+    """A cluster for all tests of this folder that need no failure of a node."""
+    with Cluster(tmp_path_factory.mktemp("clients") / "cluster", nodes=1) as cluster:
+        cluster.start()
+        yield cluster

@@ -1,0 +1,244 @@
+"""What `Clerk`, `AsyncClerk`, `Redis` and `asyncio.Redis` promise alike, with real nodes.
+
+The client is a parameter. A test in which a node fails lets all four clients meet one failure.
+"""
+
+import asyncio
+import contextlib
+import os
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+from tests.client.clients import CLIENTS, all_clients
+from tests.integration.lossy_proxy import losing_reply
+from tests.integration.test_recover import own_options, run, serving
+from tests.support.eventually import HANG_S, eventually
+
+from quorate import ClerkError, NotExecutedError, OutcomeUnknownError, WrongClusterError
+from quorate.client.connection.ask import ask
+from quorate.tools.local_cluster.cluster import LocalCluster
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.fixture(params=CLIENTS.values(), ids=CLIENTS)
+def connect(request):
+    return request.param
+
+
+def count(clients):
+    """Lets each client increment a key of its own; returns the numbers or the exceptions."""
+
+    def outcome(name):
+        try:
+            return clients[name].increment(name)
+        except ClerkError as error:
+            return error
+
+    with ThreadPoolExecutor(len(clients)) as threads:
+        return list(threads.map(outcome, clients))
+
+
+def count_after_outage(clients):
+    """An idle event loop has not seen its connection end, so the first write may be in doubt."""
+    return [
+        second if isinstance(first, OutcomeUnknownError) else first
+        for first, second in zip(count(clients), count(clients), strict=True)
+    ]
+
+
+# --------------------------------------------------------------------- exactly once
+
+
+def test_write_with_a_lost_reply_is_executed_once(one_node, connect, key):
+    with (
+        losing_reply(one_node.address(1), b"INCRBY") as port,
+        connect([f"127.0.0.1:{port}"]) as client,
+    ):
+        assert [client.increment(key), client.increment(key)] == [1, 2]
+
+
+def test_transaction_with_a_lost_reply_is_executed_once(one_node, connect, key):
+    with (
+        losing_reply(one_node.address(1), b"RPUSH") as port,
+        connect([f"127.0.0.1:{port}"]) as client,
+    ):
+        assert [client.push_in_transaction(key, value) for value in "ab"] == [1, 2]
+
+
+def test_write_outlives_the_leader_that_has_executed_it(healed_cluster):
+    """The leader is the only node that the clients were given."""
+    leader = healed_cluster.leader()
+    all_executed = threading.Barrier(len(CLIENTS), lambda: healed_cluster.kill(leader), HANG_S)
+    with contextlib.ExitStack() as stack:
+        clients = {}
+        for name, kind in CLIENTS.items():
+            proxy = losing_reply(healed_cluster.address(leader), b"INCRBY", all_executed.wait)
+            clients[name] = stack.enter_context(kind([f"127.0.0.1:{stack.enter_context(proxy)}"]))
+        assert count(clients) == [1] * 4
+        assert count(clients) == [2] * 4
+
+
+# --------------------------------------------------------------------- errors
+
+
+def test_refused_command_raises_and_the_client_goes_on(one_node, connect, key):
+    with connect(one_node.servers) as client:
+        client.put(key, "many")
+        with pytest.raises(client.CommandError, match="not an integer"):
+            client.increment(key)
+        client.push_in_transaction(f"{key}:list", "a")
+        with pytest.raises(client.CommandError, match="WRONGTYPE"):
+            client.get(f"{key}:list")
+        with pytest.raises(client.CommandError, match="key exceeds maximum allowed size"):
+            client.get(b"k" * (64 * 1024 + 1))
+        assert client.get(key) == b"many"
+
+
+def test_write_without_a_node_is_not_executed(connect):
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        with connect([f"127.0.0.1:{deaf.getsockname()[1]}"], retry_timeout=0.05) as client:
+            client.timeout_s = 0.05
+            with pytest.raises(NotExecutedError, match="last"):
+                client.increment("n")
+
+
+# --------------------------------------------------------------------- logins and TLS
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    with LocalCluster.create(tmp_path_factory.mktemp("secure"), nodes=1, secure=True) as cluster:
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving(HANG_S))
+        administer(cluster, "ACL SETUSER app on >secret +get +set +incrby ~app:*")
+        administer(cluster, "ACL SETUSER counter on >secret +get +incrby ~*")
+        yield cluster
+
+
+@pytest.fixture
+def as_app(secure):
+    return {"ca": secure.tls_dir / "ca.crt", "username": "app", "password": "secret"}
+
+
+def administer(cluster, line):
+    words = line.encode().split()
+    return asyncio.run(ask(cluster.servers[0], *words, timeout_s=HANG_S, access=cluster.access))
+
+
+def test_user_has_only_its_permissions(secure, connect, as_app):
+    value = os.urandom(200_000)  # several records of TLS
+    with connect(secure.servers, **as_app) as client:
+        for forbidden in (client.get, client.increment):
+            with pytest.raises(client.NoPermissionError):
+                forbidden("other")
+        client.put("app:k", value)
+        assert client.get("app:k") == value
+
+
+def test_refused_tls_ends_the_call(secure, connect):
+    for options, text in (({}, "only TLS"), ({"tls": True}, "not trusted|^Error 1 connecting")):
+        with (
+            connect(secure.servers, **options) as client,
+            pytest.raises(client.TlsError, match=text),
+        ):
+            client.increment("app:n")
+
+
+def test_write_in_an_outage_is_never_executed_and_the_login_is_repeated(secure, as_app):
+    options = as_app | {"username": "counter", "retry_timeout": 0.1}
+    with all_clients(secure.servers, **options) as clients:
+        assert count(clients) == [1] * 4
+        secure.kill(1)
+        for name, client in clients.items():
+            client.timeout_s = 0.1
+            for call in (client.get, client.increment):
+                with pytest.raises(NotExecutedError):
+                    call(name)
+            client.timeout_s = HANG_S
+        secure.start()
+        asyncio.run(secure.wait_until_serving(HANG_S))
+        assert count(clients) == [2] * 4
+
+
+def test_close_ends_the_connections(secure, connect, as_app):
+    def is_connected():
+        return b"user=app" in administer(secure, "CLIENT LIST")
+
+    with connect(secure.servers, **as_app) as client:
+        client.increment("app:n")
+        assert is_connected()
+        client.close()  # and again at the end
+        eventually(lambda: not is_connected(), "the node has no connection of the client")
+
+
+def test_refused_login_ends_the_call(secure, connect, as_app):
+    """The last test with this node, which delays logins after wrong passwords."""
+    for login, text in (
+        ({"ca": as_app["ca"]}, "(?i)authenticat"),
+        (as_app | {"password": "wrong"}, "invalid username-password"),
+    ):
+        with (
+            connect(secure.servers, **login) as client,
+            pytest.raises(client.AuthenticationError, match=text),
+        ):
+            client.increment("app:n")
+
+
+# --------------------------------------------------------------------- staying with one cluster
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        pytest.param("backup", marks=pytest.mark.long),
+        *(pytest.param(s, marks=pytest.mark.soak) for s in ("archive", "directory", "recover")),
+    ],
+)
+def test_clients_follow_a_successor(start_cluster, tmp_path, source):
+    archive, backup = tmp_path / "archive", tmp_path / "backup.tar"
+    cluster = start_cluster(nodes=1, serve_options=[f"--archive={archive}"])
+    with all_clients(cluster.servers) as clients:
+        assert count(clients) == [1] * 4
+        old = cluster.status(1)
+        run("backup", f"--servers={cluster.servers[0]}", backup)
+        eventually(
+            lambda: cluster.status(1).archive.restorable_index >= old.commit_index,
+            "the archive has the writes",
+        )
+        cluster.kill(1)
+        if source == "recover":
+            run("recover", "--force-new-cluster", "--cluster-id=new", *own_options(cluster, 1))
+        else:
+            directory = cluster.local.data_dir(1).rename(tmp_path / "old")
+            path = {"backup": backup, "archive": archive, "directory": directory}[source]
+            run("restore", path, "--cluster-id=new", *own_options(cluster, 1))
+        with serving(cluster, 1):
+            (predecessor,) = cluster.status(1).predecessors
+            assert (predecessor.cluster_id, predecessor.identity) == (
+                old.cluster_id,
+                old.cluster_identity,
+            )
+            assert count_after_outage(clients) == [2] * 4
+
+
+@pytest.mark.long
+def test_cluster_founded_again_under_the_same_name_is_another(start_cluster, tmp_path):
+    cluster = start_cluster(nodes=1)
+    with all_clients(cluster.servers) as clients:
+        assert count(clients) == [1] * 4
+        cluster.kill(1)
+        cluster.local.data_dir(1).rename(tmp_path / "old")
+        member = cluster.local.members[0]
+        founding = f"--initialize={cluster.local.cluster_id}"
+        with serving(cluster, 1, founding, f"--member=1={member.peer},{member.client}"):
+            cluster.status(1)
+            errors = count_after_outage(clients)
+            assert all(isinstance(error, WrongClusterError) for error in errors), errors
+            assert isinstance(errors[2], redis.ConnectionError)
+            with all_clients(cluster.servers) as new_clients:
+                assert count(new_clients) == [1] * 4
