@@ -172,7 +172,7 @@ class Server(SimulatedServer):
             scheduler=cluster.scheduler,
             network=cluster.network,
             settings=cluster.settings,
-            peer=cluster.__getitem__,
+            servers=cluster.servers,
         )
         self.me = self.id
         self.has_input = True
@@ -250,7 +250,8 @@ class Server(SimulatedServer):
             date_ms=self.clock.unix_ms,
             memory_bytes=self.node.overview.info.memory_bytes,
         )
-        other.peer_announced(hello)
+        other.node.peer_announced(hello, other.clock.unix_ms, other.now)
+        other.has_input = True
 
     def connect(self, address=""):
         """Connects a new client."""

@@ -12,6 +12,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.testing.simulator.checks.memory import check_memory
 from quorate.testing.simulator.errors import InvariantError
+from quorate.testing.simulator.faults.damage import damage_log
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -195,12 +196,12 @@ def test_unnoticed_damage_is_a_failure():
     with pytest.MonkeyPatch.context() as patches:
         storage_plants.corruption_called_torn_tail(patches)
         with pytest.raises(InvariantError, match="has not noticed that its log is damaged"):
-            server.damage_log()
+            damage_log(server)
 
 
 def test_noticed_damage_costs_the_disk():
     server = started().followers[0]
     before = server.disk.data_id
-    assert server.damage_log()
+    assert damage_log(server)
     assert server.disk.data_id != before
     assert not server.is_up

@@ -112,7 +112,7 @@ class SimulatedCluster:
             scheduler=self.scheduler,
             network=self.network,
             settings=self.settings,
-            peer=self.servers.__getitem__,
+            servers=self.servers,
             handshakes=self._handshakes,
         )
 

@@ -5,11 +5,13 @@ and every call must end soon. If the members never change, a minority stays disa
 the others must serve alone. Then the final state is compared with what the clients were told.
 """
 
+import contextlib
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from quorate.kv.errors import CommandError
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.dates import Dates
@@ -230,7 +232,7 @@ class World:
 
         def request(number: int) -> None:
             if self._scheduler.now < self._duration_us:
-                servers[number % len(servers)].ask_for_snapshot()
+                servers[number % len(servers)].feed(lambda node: node.replica.request_snapshot())
                 wait(number)
 
         def wait(number: int) -> None:
@@ -244,7 +246,7 @@ class World:
         if self._scheduler.now < self._duration_us:
             for server in self._running:
                 if server.node is not None and server.node.raft.is_leader:
-                    server.ask_for_comparison()
+                    server.feed(partial(_begin_comparison, server))
             again = partial(self._request_comparisons, rng)
             self._scheduler.after(rng.randrange(1, 2 * SECOND_US), again)
 
@@ -353,6 +355,12 @@ class World:
             happened=dict(sorted(happened.items())),
             trace=self._cluster.trace.checksum,
         )
+
+
+def _begin_comparison(server: SimulatedServer, node: Node) -> None:
+    with contextlib.suppress(CommandError):  # it may no longer lead
+        node.comparer.begin_round(server.clock.now)
+        server.happened["comparisons begun"] += 1
 
 
 def _describe_busy(clients: Iterable[Client]) -> str:

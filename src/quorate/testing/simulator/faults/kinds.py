@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.faults import damage
 from quorate.testing.simulator.faults.ambushes import Inject, LeaderAmbush, SnapshotAmbush
 from quorate.testing.simulator.machines.network import Link, Network, links_between
 from quorate.testing.simulator.machines.scheduler import Scheduler
@@ -358,7 +359,7 @@ class FaultKinds:
         return self._damage_snapshot(self._draw_server(), restarts=self._rng.random() < 0.5)
 
     def _damage_snapshot(self, server: SimulatedServer, *, restarts: bool) -> bool:
-        if not self._can_spare(server) or not server.damage_snapshot(restarts=restarts):
+        if not self._can_spare(server) or not damage.damage_snapshot(server, restarts=restarts):
             return False
         self._report("snapshot damaged", server)
         return True
@@ -366,7 +367,7 @@ class FaultKinds:
     def damage_log(self) -> bool:
         """Changes a byte of a log; the server loses its disk and has to be added again."""
         server = self._draw_server()
-        if not self._can_spare(server) or not server.damage_log():
+        if not self._can_spare(server) or not damage.damage_log(server):
             return False
         self._report("log damaged", server)
         server.happened["disks lost"] += 1

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.peer_admission import PeerAdmission
 from quorate.node.cluster.peer_decisions import (
     AbortLink,
@@ -28,9 +27,9 @@ from quorate.node.cluster.peer_decisions import (
     StartConnecting,
     StopConnecting,
 )
-from quorate.raft.configuration import Membership, NodeId
+from quorate.node.node import Node
+from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
-from quorate.raft.ready import Acknowledged
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.clock import Clock
 from quorate.testing.simulator.machines.network import Network
@@ -67,17 +66,8 @@ class LinksOwner(Protocol):
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         """Handles a link that was made or was lost, in either direction."""
 
-    def peer_announced(self, hello: Hello) -> None:
-        """Handles what another server has just said of itself."""
-
-    def peer_identified(self, peer: NodeId, data_id: str) -> None:
-        """Handles the identity of a member's data directory."""
-
-    def removed(self) -> None:
-        """Handles the removal of this server from the cluster."""
-
-    def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
-        """Returns what another server has acknowledged to this one, if this one leads."""
+    def feed(self, action: Callable[[Node], None]) -> None:
+        """Lets an event change the node; a turn follows."""
 
 
 class _Link:
@@ -115,9 +105,8 @@ class PeerLinks:
 
     Args:
         hello: of its server; `to` and `member_since` are filled in.
-        membership: the members, as the server knows them.
+        node: of the process.
         owner: the server.
-        founding: of its node.
         store: remembers the data directories of other servers.
         network: carries hellos, refusals and messages.
         draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
@@ -129,10 +118,9 @@ class PeerLinks:
     def __init__(
         self,
         hello: Hello,
-        membership: Membership,
+        node: Node,
         *,
         owner: LinksOwner,
-        founding: Founding,
         store: Store,
         network: Network,
         draw_pause: Callable[[], int],
@@ -140,7 +128,9 @@ class PeerLinks:
         process: Process,
         schedule_turn: Callable[[], None],
     ) -> None:
+        membership, founding = node.raft.membership, node.founding
         self.me = hello.sender
+        self._node = node
         self.network = network
         self._level = 1
         self._admission = PeerAdmission[_Link](
@@ -190,8 +180,9 @@ class PeerLinks:
             deliver = partial(link.called.message_arrived, link)
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
 
-    def turn_ended(self, membership: Membership, level: int) -> None:
+    def turn_ended(self) -> None:
         """Applies what has changed: the members' list, the first entry, the level."""
+        membership, level = self._node.raft.membership, self._node.level.present
         if membership != self._membership:
             self._membership = membership
             self._admission.members_changed(membership, self._owner.clock.now)
@@ -226,7 +217,7 @@ class PeerLinks:
                     link.close()
                 case RememberPeer(peer, data_id):
                     self._store.remember_peer(peer, data_id)
-                    self._owner.peer_identified(peer, data_id)
+                    self._owner.feed(partial(_identified, peer, data_id))
                 case RememberOrigin(origin):
                     self._store.remember_origin(origin)
                 case StartConnecting(peer):
@@ -237,10 +228,13 @@ class PeerLinks:
                 case StopConnecting(peer):
                     self._stop_connecting(peer)
                 case LinkUp(peer, hello):
-                    self._owner.peer_announced(hello)
+                    self._owner.feed(partial(self._announced, hello))
                     self._owner.link_changed(peer, up=True)
                 case LinkDown(peer):
                     self._owner.link_changed(peer, up=False)
+
+    def _announced(self, hello: Hello, node: Node) -> None:
+        node.peer_announced(hello, self._owner.clock.unix_ms, self._owner.clock.now)
 
     def _end_dismissal(self, link: _Link) -> None:
         self._admission.dismissal_ended(link, link.caller.me)
@@ -317,7 +311,7 @@ class PeerLinks:
             link.hello if is_caller else self._admission.hello_to(None),
             theirs,
             self._owner.clock.now,
-            acknowledged=self._owner.acknowledged_by(theirs.sender),
+            acknowledged=self._node.raft.acknowledged_by(theirs.sender),
         )
         self._carry_out_decisions()
 
@@ -328,7 +322,7 @@ class PeerLinks:
     def _take_refusal(self, link: _Link, refusal: PeerRefusal) -> None:
         if refusal.was_removed:
             self._admission.removal_reported(link)
-            self._owner.removed()
+            self._owner.feed(lambda node: node.removed())
         link.close()
         if refusal.is_outdated:
             self._store.mark_outdated()
@@ -369,3 +363,7 @@ class PeerLinks:
     def do_after(self, delay: int, action: Callable[[], None]) -> None:
         """Runs an action after a delay, if this process still runs then."""
         self._process.after(delay, partial(self._perform, action))
+
+
+def _identified(peer: NodeId, data_id: str, node: Node) -> None:
+    node.members.identified(peer, data_id)

@@ -4,23 +4,21 @@ A process runs one production node (`driver`). It can be killed, lose power in t
 operation, be paused, and start again on what the disk then holds.
 """
 
-import contextlib
 import random
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
 
 import msgspec
 
-from quorate.kv.errors import CommandError
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.node import Node
 from quorate.node.service import TABLE
 from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import InstallSnapshot, PeerMessage
-from quorate.raft.ready import Acknowledged, Envelope
+from quorate.raft.ready import Envelope
 from quorate.raft.server_state import ServerState
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.storage.errors import StorageError
@@ -75,7 +73,7 @@ class SimulatedServer:
         scheduler: virtual time.
         network: carries its messages.
         settings: how it behaves.
-        peer: returns another server by id.
+        servers: all of the cluster, by id.
         handshakes: servers exchange hellos and refuse each other, as in production. Without them,
             every server talks to every other, and no data ids are known.
 
@@ -101,7 +99,7 @@ class SimulatedServer:
         scheduler: Scheduler,
         network: Network,
         settings: ServerSettings,
-        peer: Callable[[NodeId], "SimulatedServer"],
+        servers: Mapping[NodeId, "SimulatedServer"],
         handshakes: bool = False,
     ) -> None:
         self.id = member.id
@@ -122,12 +120,10 @@ class SimulatedServer:
         self._network = network
         self._rng = rng = hardware.rng
         self._settings = settings
-        self._peer = peer
-        self._others = [other.id for other in founders if other.id != member.id]
+        self._servers = servers
         self._process = self._new_process()
         self._handshakes = handshakes
         self._slices = hardware.slices
-        self._starts = 0
         self._states: list[AppliedState] = []
         self._links: PeerLinks | None = None
         self._timing: Timing | None = None
@@ -241,7 +237,7 @@ class SimulatedServer:
             self._transmit,
             record=self.disk.record,
             happened=self.happened,
-            may_send_damaged=lambda peer, index: self._peer(peer).disk.may_send_damaged(index),
+            may_send_damaged=lambda peer, index: self._servers[peer].disk.may_send_damaged(index),
             states=self._states,
         )
 
@@ -258,7 +254,6 @@ class SimulatedServer:
         )
 
     def _start_links(self, node: Node, store: Store, timing: Timing) -> None:
-        self._starts += 1
         hello = Hello(
             cluster_id=CLUSTER_ID,
             sender=self.id,
@@ -268,7 +263,7 @@ class SimulatedServer:
             client_address=self._member.client_address,
             peer_address=f"server:{100 + self.id}",
             has_joined=not self.founders,
-            life=f"{self.id}-{self._starts}",
+            life=f"{self.id}-{self.happened['started']}",
             levels=self.levels,
             features=FEATURES,
             first_term=node.raft.current_term,
@@ -276,13 +271,12 @@ class SimulatedServer:
         )
         self._links = PeerLinks(
             hello,
-            node.raft.membership,
+            node,
             owner=self,
-            founding=node.founding,
             store=store,
             network=self._network,
             draw_pause=partial(self._rng.randrange, 1, self._settings.call_pause_us),
-            peer=lambda peer: self._peer(peer)._links,  # noqa: SLF001 - of this class
+            peer=lambda peer: self._servers[peer]._links,  # noqa: SLF001 - of this class
             process=self._process,
             schedule_turn=timing.schedule_turn,
         )
@@ -329,9 +323,13 @@ class SimulatedServer:
                 self._network.connection_lost(self.id, other)
             self._tell_peers(up=False)
 
+    @property
+    def _others(self) -> list[NodeId]:
+        return [node for node in self._servers if node != self.id]
+
     def _tell_peers(self, *, up: bool) -> None:
         for other in self._others:
-            tell = partial(self._peer(other).link_changed, self.id, up=up)
+            tell = partial(self._servers[other].link_changed, self.id, up=up)
             self._scheduler.after(self._network.latency(), tell)
 
     def _note_activity(self) -> None:
@@ -362,44 +360,6 @@ class SimulatedServer:
         if self._timing is not None:
             self._timing.schedule_alarm()
 
-    def damage_snapshot(self, *, restarts: bool) -> bool:
-        """Changes a byte of its snapshot.
-
-        Args:
-            restarts: the server is killed, so that it notices the damage when it starts; otherwise
-                it notices it when it sends the snapshot.
-
-        Returns:
-            False if nothing was changed, because it has no snapshot, or more than one.
-        """
-        if self.node is None or not self.disk.has_one_snapshot:
-            return False
-        status = self.node.status()
-        if status.snapshot_taking or status.snapshot_receiving or status.snapshot_restoring:
-            return False
-        if restarts:
-            self.kill(power=False)
-            self.why_down = "killed, and its snapshot is damaged"
-        elif self.disk.record.snapshot is None:
-            return False  # the file is one that the server does not use
-        self.disk.damage_snapshot(is_noticed=restarts)
-        return True
-
-    def damage_log(self) -> bool:
-        """Changes a byte of its log; the server has to notice it, and gets an empty disk.
-
-        Returns:
-            False if nothing was changed, because the log has only its newest write.
-        """
-        damage = self.disk.draw_damage_to_log()
-        if damage is None:
-            return False
-        self.kill(power=False)
-        self.disk.damage_log(*damage)
-        self.happened["damaged logs noticed"] += 1
-        self.lose_disk()
-        return True
-
     def lose_disk(self, *, founds_again: bool = False) -> None:
         """Replaces its disk by an empty one, on which it has to join, or tries to found again."""
         self.kill(power=False)
@@ -423,8 +383,8 @@ class SimulatedServer:
 
     # ------------------------------------------------------------------ events
 
-    def _feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
-        """Passes an event to the process, if one runs."""
+    def feed(self, action: Callable[[Node], None], *, schedules_turn: bool = True) -> None:
+        """Lets an event change the node, if one runs; usually a turn follows."""
         node, timing = self.node, self._timing
         if node is None or timing is None:
             return
@@ -450,45 +410,19 @@ class SimulatedServer:
             timing.schedule_turn()
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
-        self._feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))
+        self.feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
         def tell(node: Node) -> None:
             node.replica.link_carries(peer, is_carrying=is_carrying, now=self.clock.now)
 
-        self._feed(tell, schedules_turn=False)
+        self.feed(tell, schedules_turn=False)
 
     def sign_of_life(self, peer: NodeId) -> None:
         def tell(node: Node) -> None:
             node.replica.sign_of_life(peer, self.clock.now)
 
-        self._feed(tell, schedules_turn=False)
-
-    def peer_announced(self, hello: Hello) -> None:
-        self._feed(lambda node: node.peer_announced(hello, self.clock.unix_ms, self.clock.now))
-
-    def peer_identified(self, peer: NodeId, data_id: str) -> None:
-        self._feed(lambda node: node.members.identified(peer, data_id))
-
-    def removed(self) -> None:
-        self._feed(lambda node: node.removed())
-
-    def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
-        """Returns what another server has acknowledged to this one, if this one leads."""
-        return None if self.node is None else self.node.raft.acknowledged_by(peer)
-
-    def ask_for_snapshot(self) -> None:
-        self._feed(lambda node: node.replica.request_snapshot())
-
-    def ask_for_comparison(self) -> None:
-        """Begins a round, if this server leads and can."""
-
-        def begin(node: Node) -> None:
-            with contextlib.suppress(CommandError):
-                node.comparer.begin_round(self.clock.now)
-                self.happened["comparisons begun"] += 1
-
-        self._feed(begin)
+        self.feed(tell, schedules_turn=False)
 
     def stream_opened(self, stream: Stream) -> bool:
         if self.driver is None or self._timing is None:
@@ -504,33 +438,32 @@ class SimulatedServer:
             if stream in self._connections:
                 node.gateway.client_data(self._connections[stream], data, self.clock.now)
 
-        self._feed(feed)
+        self.feed(feed)
 
     def stream_lost(self, stream: Stream) -> None:
         def close(_node: Node) -> None:
             if self.driver is not None and stream in self._connections:
                 self.driver.close_connection(self._connections.pop(stream))
 
-        self._feed(close)
+        self.feed(close)
 
     # ------------------------------------------------------------------ called by the process
 
     def _transmit(self, envelope: Envelope) -> None:
         if self._links is not None:
             self._links.send(envelope.to, envelope.message)
-            return
-        self._network.send(
-            self.id,
-            envelope.to,
-            envelope.message,
-            lambda sender, message: self._peer(envelope.to).received(sender, message),
-        )
+        else:
+            deliver = partial(self._deliver, envelope.to)
+            self._network.send(self.id, envelope.to, envelope.message, deliver)
+
+    def _deliver(self, to: NodeId, sender: NodeId, message: PeerMessage) -> None:
+        self._servers[to].received(sender, message)
 
     def _turn_ended(self, node: Node) -> None:
         if node.replica.jobs.is_busy:
             self.happened["job paused"] += 1
         if self._links is not None:
-            self._links.turn_ended(node.raft.membership, node.level.present)
+            self._links.turn_ended()
 
     def _process_failed(self, error: ProcessFailure) -> None:
         if isinstance(error, StoppedError):
