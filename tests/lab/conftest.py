@@ -3,9 +3,9 @@ import pytest
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import LabWorld
-from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.tasks import Tasks
+from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
 
 
 @pytest.fixture
@@ -13,7 +13,7 @@ def world(request):
     """A world in virtual time, unless the test is marked `on_both_clocks`."""
     is_real = getattr(request, "param", "virtual") == "real"
     return LabWorld(
-        Tasks(Scheduler(RealPace() if is_real else VirtualPace())),
+        Tasks(Scheduler(RealTime() if is_real else VirtualTime())),
         seed=1,
         costs=NOTHING if is_real else VIRTUAL,
         edition=Edition.Y2018,

@@ -17,7 +17,7 @@ from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.errors import HistoryError, InvariantError
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
-from quorate.testing.simulator.recorder import MAX_TEXT, Recorder
+from quorate.testing.simulator.recorder import MAX_TEXT, RunRecorder
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.settings import PERFECT
 from quorate.testing.simulator.world import World
@@ -32,7 +32,7 @@ def run(seed, recorder=None, *, churn=False):
 
 @cache
 def recorded(seed, *, churn=False):
-    recorder = Recorder()
+    recorder = RunRecorder()
     report = run(seed, recorder, churn=churn)
     return report, recorder.recording()
 
@@ -102,7 +102,7 @@ def test_states_are_ordered_and_distinct(*, churn):
 def failing(plant, error):
     """Returns the recording of the first run that fails because of a planted bug."""
     for seed in range(1, 11):
-        recorder = Recorder()
+        recorder = RunRecorder()
         with pytest.MonkeyPatch.context() as patches:
             plant(patches)
             try:
@@ -128,7 +128,7 @@ def test_failure_without_name_is_attributed():
     def receive(_replica, *_message):
         raise AssertionError
 
-    recorder = Recorder()
+    recorder = RunRecorder()
     with pytest.MonkeyPatch.context() as patches:
         patches.setattr(Replica, "receive", receive)
         with pytest.raises(AssertionError):
@@ -154,7 +154,7 @@ def test_contradictory_calls_are_marked():
 
 
 def test_long_run_loses_old_details():
-    recorder = Recorder(max_messages=300, max_details=100, max_calls=50)
+    recorder = RunRecorder(max_messages=300, max_details=100, max_calls=50)
     run(SEED, recorder)
     recording, (_, whole) = recorder.recording(), recorded(SEED)
     assert recording.messages == whole.messages[-300:]
@@ -175,7 +175,7 @@ def test_long_run_loses_old_details():
 
 
 def test_heartbeat_answer_outlives_its_request():
-    recorder = Recorder(max_messages=1)
+    recorder = RunRecorder(max_messages=1)
     recorder.sent(ONE, TWO, AppendEntries(7, 1, 0, 0, 0, ()))
     recorder.sent(ONE, TWO, PreVote(8, 1, 0, 0))
     recorder.sent(TWO, ONE, AppendEntriesAnswer(7, 1, True, 0, 0, 0))
@@ -192,7 +192,7 @@ def time_of(row):
 
 
 def test_long_message_loses_its_middle():
-    recorder = Recorder()
+    recorder = RunRecorder()
     recorder.failed(InvariantError("begins " + "x" * 10 * MAX_TEXT + " ends"))
     failure = recorder.recording().failure
     assert len(failure.text) < MAX_TEXT + 100
@@ -208,7 +208,7 @@ class Wire:
 
     def __init__(self):
         self.scheduler = Scheduler()
-        self.recorder = Recorder()
+        self.recorder = RunRecorder()
         self.recorder.begin(self.scheduler, (), History())
         trace = Trace(self.scheduler)
         self.network = Network(self.scheduler, random.Random(1), PERFECT, trace, self.recorder)

@@ -3,12 +3,12 @@
 import pytest
 
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.tasks import Future, Tasks
+from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
 
 
-@pytest.fixture(params=[VirtualPace, RealPace])
+@pytest.fixture(params=[VirtualTime, RealTime])
 def tasks(request):
     return Tasks(Scheduler(request.param()))
 
@@ -147,7 +147,7 @@ def test_cancelled_tasks_clean_up(tasks):
     assert events == ["cleaned up"]
 
 
-def test_real_pace_waits():
-    pace = RealPace()
-    begun = pace.wait_until(0)
-    assert pace.wait_until(begun + 2_000) >= begun + 2_000
+def test_real_time_waits():
+    source = RealTime()
+    begun = source.wait_until(0)
+    assert source.wait_until(begun + 2_000) >= begun + 2_000

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.testing.demo.workload import KeyRecord, Tally, total, verify
+from quorate.testing.demo.workload import KeyAppends, WrongAppends, total, verify
 
 
 @pytest.mark.long
@@ -45,32 +45,32 @@ def test_demo_passes(quorate):
 def record(*, sent=4, unknown=(), refused=()):
     other = {*unknown, *refused}
     acknowledged = [number for number in range(1, sent + 1) if number not in other]
-    return KeyRecord(b"k", sent, acknowledged, list(unknown), list(refused))
+    return KeyAppends(b"k", sent, acknowledged, list(unknown), list(refused))
 
 
 @pytest.mark.parametrize(
     ("known", "value", "tally"),
     [
-        (record(), b"k.1;k.2;k.3;k.4;", Tally()),
-        (record(sent=0), b"", Tally()),
-        (record(unknown=(2,)), b"k.1;k.3;k.4;", Tally()),
-        (record(unknown=(2,)), b"k.1;k.2;k.3;k.4;", Tally()),
-        (record(refused=(2,)), b"k.1;k.3;k.4;", Tally()),
-        (record(), b"k.1;k.3;k.4;", Tally(lost=1)),
-        (record(), b"", Tally(lost=4)),
-        (record(), b"k.1;k.2;k.2;k.3;k.4;", Tally(doubled=1)),
-        (record(), b"k.1;k.2;k.3;k.4;k.1;k.1;", Tally(doubled=2, misplaced=1)),
-        (record(unknown=(2,)), b"k.1;k.2;k.2;k.3;k.4;", Tally(doubled=1)),
-        (record(), b"k.1;k.3;k.2;k.4;", Tally(misplaced=1)),
-        (record(refused=(2,)), b"k.1;k.2;k.3;k.4;", Tally(unexpected=1)),
-        (record(), b"k.1;k.2;k.3;k.4;k.5;", Tally(unexpected=1)),
-        (record(), b"k.1;k.2;k.3;k.4;j.1;", Tally(unexpected=1)),
-        (record(), b"k.1;k.2;k.3;k.4;k.", Tally(unexpected=1)),
+        (record(), b"k.1;k.2;k.3;k.4;", WrongAppends()),
+        (record(sent=0), b"", WrongAppends()),
+        (record(unknown=(2,)), b"k.1;k.3;k.4;", WrongAppends()),
+        (record(unknown=(2,)), b"k.1;k.2;k.3;k.4;", WrongAppends()),
+        (record(refused=(2,)), b"k.1;k.3;k.4;", WrongAppends()),
+        (record(), b"k.1;k.3;k.4;", WrongAppends(lost=1)),
+        (record(), b"", WrongAppends(lost=4)),
+        (record(), b"k.1;k.2;k.2;k.3;k.4;", WrongAppends(doubled=1)),
+        (record(), b"k.1;k.2;k.3;k.4;k.1;k.1;", WrongAppends(doubled=2, misplaced=1)),
+        (record(unknown=(2,)), b"k.1;k.2;k.2;k.3;k.4;", WrongAppends(doubled=1)),
+        (record(), b"k.1;k.3;k.2;k.4;", WrongAppends(misplaced=1)),
+        (record(refused=(2,)), b"k.1;k.2;k.3;k.4;", WrongAppends(unexpected=1)),
+        (record(), b"k.1;k.2;k.3;k.4;k.5;", WrongAppends(unexpected=1)),
+        (record(), b"k.1;k.2;k.3;k.4;j.1;", WrongAppends(unexpected=1)),
+        (record(), b"k.1;k.2;k.3;k.4;k.", WrongAppends(unexpected=1)),
     ],
 )
 def test_value_is_compared_with_replies(known, value, tally):
     assert verify(known, value) == tally
-    assert tally.is_clean == (tally == Tally())
+    assert tally.is_clean == (tally == WrongAppends())
 
 
 @given(st.integers(1, 50), st.data())
@@ -87,4 +87,6 @@ def test_each_lost_or_doubled_append_is_found(sent, data):
 
 
 def test_tallies_are_added():
-    assert total([Tally(lost=1), Tally(doubled=2), Tally(lost=3)]) == Tally(lost=4, doubled=2)
+    assert total(
+        [WrongAppends(lost=1), WrongAppends(doubled=2), WrongAppends(lost=3)]
+    ) == WrongAppends(lost=4, doubled=2)

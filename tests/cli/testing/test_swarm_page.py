@@ -10,14 +10,14 @@ from tests.support import browser as browsers
 
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.recorder import Recorder
+from quorate.testing.simulator.recorder import RunRecorder
 from quorate.testing.simulator.recording import (
     RecordedCall,
     RecordedFailure,
     RecordedFault,
     RecordedMessage,
     Recording,
-    ServerState,
+    ServerSample,
 )
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.world import World
@@ -38,7 +38,7 @@ EMPTY = Recording(
 
 
 def follower(node, at=0):
-    return ServerState(at=at, node=node, role="follower", term=1, leader=2, last_index=3)
+    return ServerSample(at=at, node=node, role="follower", term=1, leader=2, last_index=3)
 
 
 def message(kind, sent, *, fate="arrived", fields="term 2"):
@@ -61,9 +61,9 @@ SMALL = Recording(
     nodes=(1, 2),
     states=(
         follower(1),
-        ServerState(at=0, node=2, role="leader", term=1, leader=2, last_index=3, commit_index=2),
-        ServerState(at=5_000, node=1, role="candidate", term=2, last_index=3, last_term=1),
-        ServerState(at=8_000, node=2, role="down", why="lost power"),
+        ServerSample(at=0, node=2, role="leader", term=1, leader=2, last_index=3, commit_index=2),
+        ServerSample(at=5_000, node=1, role="candidate", term=2, last_index=3, last_term=1),
+        ServerSample(at=8_000, node=2, role="down", why="lost power"),
     ),
     messages=(
         message("AppendEntries", 1_000, fields="term 1, entry 3 of term 1"),
@@ -412,7 +412,7 @@ def test_texts_are_not_html(shown):
 
 @pytest.mark.interpreted
 def test_failed_run_is_shown(shown):
-    recorder = Recorder()
+    recorder = RunRecorder()
     with pytest.MonkeyPatch.context() as patches:
         raft_plants.vote_not_persisted(patches)
         with pytest.raises(InvariantError) as raised:

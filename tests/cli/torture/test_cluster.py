@@ -10,7 +10,7 @@ from tests.support.eventually import HANG_S
 
 from quorate.raft.configuration import NodeId
 from quorate.testing.torture.cluster import ClusterUnderTest, ProcessUsage
-from quorate.testing.torture.faulty_disk import DiskFaults, FreeSpace
+from quorate.testing.torture.faulty_disk import DiskFaults, ReportedSpace
 from quorate.testing.torture.server import PROGRAM
 
 ONE, TWO = map(NodeId, (1, 2))
@@ -50,7 +50,7 @@ async def test_node_without_data_rejoins(cluster):
 @pytest.mark.long
 @pytest.mark.processes
 async def test_node_ends_until_its_disk_is_repaired(cluster):
-    for faults in (DiskFaults(syncs_fail=True), DiskFaults(free_space=FreeSpace.NONE)):
+    for faults in (DiskFaults(syncs_fail=True), DiskFaults(free_space=ReportedSpace.NONE)):
         leader = await cluster.leader()
         assert leader is not None
         cluster.set_disk_faults(leader, faults)

@@ -9,7 +9,7 @@ import pytest
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import DiskFailedError, DiskFullError
-from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, FaultyDisk, FreeSpace
+from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, FaultyDisk, ReportedSpace
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def test_faults_survive_a_restart(tmp_path, control):
     assert control.faults == DiskFaults()
     for faults in (
         DiskFaults(syncs_fail=True),
-        DiskFaults(sync_delay_s=1.5, free_space=FreeSpace.NO_GROWTH),
+        DiskFaults(sync_delay_s=1.5, free_space=ReportedSpace.NO_GROWTH),
     ):
         control.set_faults(faults)
         assert control.faults == faults
@@ -57,7 +57,7 @@ def test_failure_is_recorded(disk, control):
     file = disk.create("a")
     file.write_at(0, b"x")
     assert not control.has_failed
-    control.set_faults(DiskFaults(free_space=FreeSpace.NONE))
+    control.set_faults(DiskFaults(free_space=ReportedSpace.NONE))
     with pytest.raises(DiskFullError):
         file.write_at(0, b"y")
     assert control.has_failed
@@ -102,7 +102,7 @@ def test_delayed_syncs(disk, control):
 def test_files_that_cannot_grow(disk, control):
     file = disk.create("a")
     file.preallocate(SECTOR_SIZE)
-    control.set_faults(DiskFaults(free_space=FreeSpace.NO_GROWTH))
+    control.set_faults(DiskFaults(free_space=ReportedSpace.NO_GROWTH))
     file.write_at(0, b"0" * SECTOR_SIZE)
     with pytest.raises(DiskFullError, match="no space left to write to"):
         file.write_at(SECTOR_SIZE - 2, b"abcd")
@@ -121,7 +121,7 @@ def test_files_that_cannot_grow(disk, control):
 def test_full_disk_writes_half_of_the_sectors(disk, control):
     file = disk.create("a")
     file.write_at(0, b"0" * 2 * SECTOR_SIZE)
-    control.set_faults(DiskFaults(free_space=FreeSpace.NONE))
+    control.set_faults(DiskFaults(free_space=ReportedSpace.NONE))
     with pytest.raises(DiskFullError, match="no space left to write to"):
         file.write_at(2, b"a" * (2 * SECTOR_SIZE - 2))
     assert file.read_all() == b"00" + b"a" * (SECTOR_SIZE - 2) + b"0" * SECTOR_SIZE

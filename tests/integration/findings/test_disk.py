@@ -9,7 +9,7 @@ from tests.server.web.site import Port
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import QUORATE, Machines
 
-from quorate.testing.torture.faulty_disk import FreeSpace
+from quorate.testing.torture.faulty_disk import ReportedSpace
 from quorate.wire.resp_client import encode_command
 
 
@@ -68,7 +68,7 @@ def test_snapshots_that_fail_or_are_lost(tmp_path):
         leader, sick, other = machines.start()
         with connect(sick) as client:
             client.call("SET", "k", "v")
-            set_disk(sick, free_space=FreeSpace.NO_GROWTH)
+            set_disk(sick, free_space=ReportedSpace.NO_GROWTH)
             client.call("QUORATE.SNAPSHOT")
             observe(sick).sees("snapshot-failed")
             assert sick.log.count("no snapshot can be taken") == 1

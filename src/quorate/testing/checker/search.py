@@ -61,7 +61,7 @@ class Outcome(enum.Enum):
     """The search has reached its limit."""
 
 
-class Finding(msgspec.Struct, frozen=True):
+class SearchResult(msgspec.Struct, frozen=True):
     """The result of a search.
 
     Attributes:
@@ -108,7 +108,7 @@ class SearchConfiguration(msgspec.Struct, frozen=True):
         return self.place, 0 if self.last is None else self.last.count
 
 
-class Search:
+class OrderSearch:
     """The search through one key's history.
 
     Args:
@@ -137,7 +137,7 @@ class Search:
         self._max_steps = max_steps
         self._is_expired = is_expired
 
-    def run(self) -> Finding:
+    def run(self) -> SearchResult:
         start = SearchConfiguration(0, self._specification.initial, self._called_at(0), 0, None)
         furthest = start
         branches = [iter((start,))]
@@ -151,7 +151,7 @@ class Search:
             if configuration.progress > furthest.progress:
                 furthest = configuration
             if configuration.place == len(self._places):
-                return Finding(Outcome.OK, self._order(configuration), len(self._places))
+                return SearchResult(Outcome.OK, self._order(configuration), len(self._places))
             if not self._visited.add(configuration):
                 continue
             if steps == self._max_steps or (steps % 256 == 0 and self._is_expired()):
@@ -160,8 +160,8 @@ class Search:
             branches.append(self._next(configuration))
         return self._failed(Outcome.ILLEGAL, furthest)
 
-    def _failed(self, outcome: Outcome, furthest: SearchConfiguration) -> Finding:
-        return Finding(outcome, self._order(furthest), furthest.place)
+    def _failed(self, outcome: Outcome, furthest: SearchConfiguration) -> SearchResult:
+        return SearchResult(outcome, self._order(furthest), furthest.place)
 
     def _advance(self, configuration: SearchConfiguration) -> SearchConfiguration:
         """Advances to the next return that needs a choice, or to the end."""

@@ -19,7 +19,7 @@ from quorate.testing.checker.history import Operation
 from quorate.testing.checker.model import Effect
 
 
-class Place(msgspec.Struct, frozen=True):
+class ReturnPoint(msgspec.Struct, frozen=True):
     """A point in time just before a return. Its sets have no pending operations.
 
     Attributes:
@@ -60,7 +60,7 @@ class Timeline:
     def __init__(
         self, operations: Sequence[Operation], effects: Sequence[Effect], end: int
     ) -> None:
-        self.places: list[Place] = []
+        self.places: list[ReturnPoint] = []
         self.bits = [0] * len(operations)
         self.first_place = [0] * len(operations)
         self.pending: list[int] = []
@@ -98,7 +98,7 @@ class Timeline:
                 break
             bit = self.bits[operation]
             if is_return:
-                place = Place(operation, called, is_open, reads, writes, len(self.pending))
+                place = ReturnPoint(operation, called, is_open, reads, writes, len(self.pending))
                 number = bit.bit_length() - 1
                 self._ends[number].append(len(self.places))
                 self.places.append(place)

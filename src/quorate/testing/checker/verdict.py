@@ -11,7 +11,7 @@ import msgspec
 from quorate.testing.checker.history import Operation
 from quorate.testing.checker.key_value import KeySpecification
 from quorate.testing.checker.model import Model
-from quorate.testing.checker.search import Finding, Outcome, Search
+from quorate.testing.checker.search import OrderSearch, Outcome, SearchResult
 from quorate.testing.checker.timeline import in_order_of_return
 
 DEFAULT_MAX_STEPS = 1_000_000
@@ -101,8 +101,8 @@ def _check_key(
     operations.sort(key=lambda operation: operation.called)
     specification = model(operations)
 
-    def search(end: int) -> Finding:
-        return Search(
+    def search(end: int) -> SearchResult:
+        return OrderSearch(
             operations, specification, end=end, max_steps=max_steps, is_expired=is_expired
         ).run()
 
@@ -123,7 +123,9 @@ def _check_key(
     )
 
 
-def _longest_explained(found: Finding, illegal: int, search: Callable[[int], Finding]) -> Finding:
+def _longest_explained(
+    found: SearchResult, illegal: int, search: Callable[[int], SearchResult]
+) -> SearchResult:
     """Finds the longest beginning of an illegal history that has a linearization.
 
     The search through the whole history ends early when it sees that a later read has become

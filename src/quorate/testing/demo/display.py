@@ -12,7 +12,7 @@ _SAMPLE_INTERVAL_S = 1.0
 
 
 class NodeSample(msgspec.Struct, frozen=True):
-    """The state of one node at one moment.
+    """The state of one node at one point in time.
 
     Attributes:
         id: of the node.
@@ -33,7 +33,7 @@ class NodeSample(msgspec.Struct, frozen=True):
 
 
 class Sample(msgspec.Struct, frozen=True):
-    """The state of the cluster and its clients at one moment.
+    """The state of the cluster and its clients at one point in time.
 
     Attributes:
         at_s: seconds since the demo began.

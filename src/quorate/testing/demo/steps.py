@@ -13,8 +13,8 @@ from quorate.testing.demo.display import Display, NodeSample, Sample
 from quorate.testing.demo.workload import (
     CLERKS,
     KEYS_PER_CLERK,
-    Tally,
     Workload,
+    WrongAppends,
     total,
     verify,
 )
@@ -47,7 +47,7 @@ class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
 
     acknowledged: int
     unknown: int
-    tallies: dict[NodeId, Tally]
+    tallies: dict[NodeId, WrongAppends]
 
     @property
     def lost(self) -> int:
@@ -183,7 +183,7 @@ class Demo:
         self._print(
             f"each node is asked for all {len(records)} keys, and replies from its own copy"
         )
-        tallies: dict[NodeId, Tally] = {}
+        tallies: dict[NodeId, WrongAppends] = {}
         for member in self._cluster.members:
             tallies[member.id] = total(
                 [verify(record, await self._value(member.client, record.key)) for record in records]

@@ -21,7 +21,7 @@ APPEND_TIMEOUT_S = 15.0
 """Longer than any pause that the demo causes, so that the Clerks retry until the servers reply."""
 
 
-class KeyRecord(msgspec.Struct):
+class KeyAppends(msgspec.Struct):
     """The appends to one key, by the replies to them.
 
     Attributes:
@@ -53,7 +53,7 @@ class Workload:
     def __init__(self, servers: Sequence[str]) -> None:
         self._servers = servers
         self._records = {
-            clerk: [KeyRecord(b"c%d.k%d" % (clerk, key)) for key in range(1, KEYS_PER_CLERK + 1)]
+            clerk: [KeyAppends(b"c%d.k%d" % (clerk, key)) for key in range(1, KEYS_PER_CLERK + 1)]
             for clerk in range(1, CLERKS + 1)
         }
         self.acknowledged = 0
@@ -64,7 +64,7 @@ class Workload:
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
-    def records(self) -> list[KeyRecord]:
+    def records(self) -> list[KeyAppends]:
         """One for each key."""
         return [record for records in self._records.values() for record in records]
 
@@ -88,11 +88,11 @@ class Workload:
         self._last_acknowledged_at = asyncio.get_running_loop().time()
         self.longest_pause_s = 0.0
 
-    async def _run_clerk(self, records: list[KeyRecord]) -> None:
+    async def _run_clerk(self, records: list[KeyAppends]) -> None:
         async with AsyncClerk(self._servers) as clerk:
             await asyncio.gather(*(self._append_repeatedly(clerk, record) for record in records))
 
-    async def _append_repeatedly(self, clerk: AsyncClerk, record: KeyRecord) -> None:
+    async def _append_repeatedly(self, clerk: AsyncClerk, record: KeyAppends) -> None:
         while not self._is_stopping:
             record.sent += 1
             number = record.sent
@@ -116,7 +116,7 @@ class Workload:
 # --------------------------------------------------------------------- verification
 
 
-class Tally(msgspec.Struct, frozen=True, kw_only=True):
+class WrongAppends(msgspec.Struct, frozen=True, kw_only=True):
     """Counts of wrong appends.
 
     Attributes:
@@ -136,14 +136,14 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True):
         return not (self.lost or self.doubled or self.misplaced or self.unexpected)
 
 
-def verify(record: KeyRecord, value: bytes) -> Tally:
+def verify(record: KeyAppends, value: bytes) -> WrongAppends:
     """Compares the replies to the appends with the value of the key."""
     elements = value.split(b";")
     rest = elements.pop()  # empty, since every element ends with the separator
     numbers = [_number_of(record, element) for element in elements]
     valid = [number for number in numbers if number is not None]
     counts = Counter(valid)
-    return Tally(
+    return WrongAppends(
         lost=sum(1 for number in record.acknowledged if number not in counts),
         doubled=sum(count - 1 for count in counts.values()),
         misplaced=sum(1 for one, next_ in itertools.pairwise(valid) if next_ < one),
@@ -151,14 +151,14 @@ def verify(record: KeyRecord, value: bytes) -> Tally:
     )
 
 
-def total(tallies: Iterable[Tally]) -> Tally:
+def total(tallies: Iterable[WrongAppends]) -> WrongAppends:
     """Adds tallies."""
     rows = [msgspec.structs.astuple(tally) for tally in tallies]
     lost, doubled, misplaced, unexpected = map(sum, zip(*rows, strict=True))
-    return Tally(lost=lost, doubled=doubled, misplaced=misplaced, unexpected=unexpected)
+    return WrongAppends(lost=lost, doubled=doubled, misplaced=misplaced, unexpected=unexpected)
 
 
-def _number_of(record: KeyRecord, element: bytes) -> int | None:
+def _number_of(record: KeyAppends, element: bytes) -> int | None:
     """Returns the number of an append; None if it must not be in the value."""
     key, _, digits = element.rpartition(b".")
     if key != record.key or not digits.isdigit():

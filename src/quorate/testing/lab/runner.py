@@ -15,9 +15,9 @@ from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import SECOND_US, Edition, PartResult
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld, Scenario
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.pace import RealPace, VirtualPace
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.tasks import Tasks
+from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
 
 HUNG_AFTER_US = 600 * SECOND_US
 """The course's limit for a whole package of tests; here it is the limit for a single test."""
@@ -102,7 +102,7 @@ def run_scenario(
         report(line)
 
     is_virtual = clock is ClockKind.VIRTUAL
-    tasks = Tasks(Scheduler(VirtualPace() if is_virtual else RealPace()))
+    tasks = Tasks(Scheduler(VirtualTime() if is_virtual else RealTime()))
     world = LabWorld(
         tasks,
         seed=seed,

@@ -22,7 +22,7 @@ from quorate.testing.simulator.machines.checked_driver import AppliedState
 from quorate.testing.simulator.machines.network import Link, Network, Watcher, links_between
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
-from quorate.testing.simulator.machines.stream import Stream, StreamClient
+from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
 from quorate.testing.simulator.manual_client import ManualClient, SentCommand
 from quorate.testing.simulator.settings import HEALTHY, PERFECT, NetworkFaults, ServerSettings
 from quorate.wire.resp_client import ReceivedReply
@@ -217,9 +217,9 @@ class SimulatedCluster:
 
     # ------------------------------------------------------------------ clients
 
-    def dial(self, address: str, client: StreamClient) -> Stream:
+    def dial(self, address: str, client: StreamClient) -> ClientStream:
         """Connects a client to the server at an address."""
-        return Stream(self.scheduler, self.network, self.server_at(address), client)
+        return ClientStream(self.scheduler, self.network, self.server_at(address), client)
 
     def client(self, server: SimulatedServer) -> ManualClient:
         """Returns a new connection to a server."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import msgspec
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import Stream, StreamClient
+from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
 
@@ -33,7 +33,7 @@ class SentCommand(msgspec.Struct, eq=False):
 class ManualClient:
     """A plain connection to one server; it never connects again."""
 
-    def __init__(self, scheduler: Scheduler, dial: Callable[[StreamClient], Stream]) -> None:
+    def __init__(self, scheduler: Scheduler, dial: Callable[[StreamClient], ClientStream]) -> None:
         self._scheduler = scheduler
         self._parser = ReplyParser(ReplyLimits())
         self._unanswered: deque[SentCommand] = deque()

@@ -1,6 +1,6 @@
 """Records one run of a simulated cluster.
 
-A `World` calls its `Recorder`, which changes nothing of what happens. Of a long run, the oldest
+A `World` calls its `RunRecorder`, which changes nothing of what happens. Of a long run, the oldest
 messages, calls and changes of log indices are dropped. Leaders, terms, faults and the reasons why
 servers were down are kept for all of it.
 """
@@ -29,7 +29,7 @@ from quorate.raft.messages import (
     RequestVoteAnswer,
     SnapshotNeeded,
 )
-from quorate.testing.simulator.checks.history import Append, History, Read
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
@@ -42,11 +42,11 @@ from quorate.testing.simulator.recording import (
     RecordedFault,
     RecordedMessage,
     Recording,
-    ServerState,
+    ServerSample,
 )
 
 MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
-"""See `Recorder`. With these limits, the page on a recording has about 15 MB."""
+"""See `RunRecorder`. With these limits, the page on a recording has about 15 MB."""
 MAX_TEXT = 4_000
 """A longer text has its middle cut out: the message of a failed check may hold whole values."""
 _SHOWN_ELEMENTS = 3
@@ -78,7 +78,7 @@ class MessageCopy:
         self._message.ended = self._scheduler.now
 
 
-class Recorder:
+class RunRecorder:
     """Records one run; it is given to the `World`.
 
     Args:
@@ -102,9 +102,9 @@ class Recorder:
         self._history = History()
         self._seen: dict[NodeId, _Seen] = {}
         self._last_active: list[NodeId] = []
-        self._latest: dict[NodeId, ServerState] = {}
-        self._turning_points: list[ServerState] = []
-        self._details: deque[ServerState] = deque()
+        self._latest: dict[NodeId, ServerSample] = {}
+        self._turning_points: list[ServerSample] = []
+        self._details: deque[ServerSample] = deque()
         self._details_since = 0
         self._messages: deque[RecordedMessage] = deque()
         self._messages_since = 0
@@ -239,15 +239,15 @@ class Recorder:
         else:
             self._details_since = oldest.at + 1
 
-    def _is_wrong(self, operation: Append | Read) -> bool:
+    def _is_wrong(self, operation: RecordedAppend | RecordedRead) -> bool:
         return any(operation is wrong for wrong in self._wrong)
 
-    def _call(self, operation: Append | Read) -> RecordedCall:
+    def _call(self, operation: RecordedAppend | RecordedRead) -> RecordedCall:
         writer = operation.writer
         name = writer.name.decode()
         client, connection = (name, "") if writer.settles else name.rsplit("-", 1)
         key = operation.key.decode()
-        if isinstance(operation, Append):
+        if isinstance(operation, RecordedAppend):
             what = f"append {_without_padding(operation.element)} to {key}"
             outcome = operation.outcome
             result = "" if operation.length is None else f"length {operation.length}"
@@ -267,15 +267,15 @@ class Recorder:
         )
 
 
-def _state_of(server: SimulatedServer, now: int) -> ServerState:
+def _state_of(server: SimulatedServer, now: int) -> ServerSample:
     if server.node is None:
-        return ServerState(at=now, node=server.id, role="down", why=_shorten(server.why_down))
+        return ServerSample(at=now, node=server.id, role="down", why=_shorten(server.why_down))
     raft = server.node.raft
     role = raft.role_name
     if role == "follower" and not raft.configuration.is_voter(server.id):
         is_member = raft.configuration.member(server.id) is not None
         role = "learner" if is_member else "outsider"
-    return ServerState(
+    return ServerSample(
         at=now,
         node=server.id,
         role=role,
@@ -292,7 +292,7 @@ def _state_of(server: SimulatedServer, now: int) -> ServerState:
     )
 
 
-def _without_indices(state: ServerState) -> tuple[object, ...]:
+def _without_indices(state: ServerSample) -> tuple[object, ...]:
     return state.role, state.why, state.is_paused, state.term, state.leader
 
 

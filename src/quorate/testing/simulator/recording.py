@@ -11,7 +11,7 @@ UNDER_WAY, ARRIVED, LOST, CUT_OFF = "under way", "arrived", "lost", "cut off"
 """What can become of a message."""
 
 
-class ServerState(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
+class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """The state of a server from some time on.
 
     While it is down, all fields but the first four are 0.
@@ -153,7 +153,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
 
     ended: int
     nodes: tuple[int, ...]
-    states: Sequence[ServerState]
+    states: Sequence[ServerSample]
     messages: Sequence[RecordedMessage]
     marks: Sequence[RecordedFault]
     calls: Sequence[RecordedCall]

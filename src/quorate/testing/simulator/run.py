@@ -122,7 +122,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
     )
 
 
-class Report(msgspec.Struct, frozen=True):
+class RunReport(msgspec.Struct, frozen=True):
     """What happened in one run.
 
     Attributes:

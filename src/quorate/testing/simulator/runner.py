@@ -10,9 +10,9 @@ import msgspec
 
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.rare_events import count_rare_events
-from quorate.testing.simulator.recorder import Recorder
+from quorate.testing.simulator.recorder import RunRecorder
 from quorate.testing.simulator.recording import Recording
-from quorate.testing.simulator.run import Report, RunOptions
+from quorate.testing.simulator.run import RunOptions, RunReport
 from quorate.testing.simulator.world import World
 
 
@@ -49,7 +49,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     options: RunOptions
-    report: Report | None
+    report: RunReport | None
     failure: RunFailure | None
     faults: dict[str, int]
     rare_events: dict[str, int]
@@ -59,7 +59,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
 def simulate(options: RunOptions) -> RunResult:
     """Simulates a run until it ends or fails."""
     begun = time.process_time()
-    report: Report | None = None
+    report: RunReport | None = None
     failure: RunFailure | None = None
     with count_rare_events() as rare_events:
         world = World(options)
@@ -79,7 +79,7 @@ def simulate(options: RunOptions) -> RunResult:
 
 def record(options: RunOptions) -> Recording:
     """Simulates a run until it ends or fails, and returns a recording of it."""
-    recorder = Recorder()
+    recorder = RunRecorder()
     with contextlib.suppress(Exception):  # it is in the recording
         World(options, recorder).run()
     return recorder.recording()

@@ -14,9 +14,9 @@ from functools import partial
 from quorate.kv.errors import CommandError
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
-from quorate.testing.simulator.checks.dates import Dates
 from quorate.testing.simulator.checks.health import describe_down, describe_lag
 from quorate.testing.simulator.checks.memory import check_memory
+from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.draws import (
     CLOCK_RATES,
@@ -32,8 +32,8 @@ from quorate.testing.simulator.faults.upgrade import Upgrade
 from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.timing import DrawnSlices
-from quorate.testing.simulator.recorder import Recorder
-from quorate.testing.simulator.run import Report, RunOptions
+from quorate.testing.simulator.recorder import RunRecorder
+from quorate.testing.simulator.run import RunOptions, RunReport
 from quorate.testing.simulator.workloads.clients import (
     Client,
 )
@@ -61,7 +61,7 @@ class World:
         recorder: records it.
     """
 
-    def __init__(self, options: RunOptions, recorder: Recorder | None = None) -> None:
+    def __init__(self, options: RunOptions, recorder: RunRecorder | None = None) -> None:
         self._options = options
         self._recorder = recorder
         self._notify = ignore if recorder is None else recorder.mark
@@ -72,8 +72,8 @@ class World:
         self._scheduler = cluster.scheduler
         self._running = cluster.in_use
         self._invariants = cluster.invariants
-        self._dates = Dates(self._scheduler, self._running)
-        self._mix = ClientMix(cluster, options, self._dates, rng)
+        self._unix_time = UnixTimeCheck(self._scheduler, self._running)
+        self._mix = ClientMix(cluster, options, self._unix_time, rng)
         self._operator = self._build_operator()
         self._upgrade = self._build_upgrade()
         self._faults = Faults(
@@ -111,7 +111,7 @@ class World:
         """The running nodes."""
         return {server.id: server.node for server in self._running if server.node is not None}
 
-    def run(self) -> Report:
+    def run(self) -> RunReport:
         """Simulates the run to its end.
 
         Raises:
@@ -125,7 +125,7 @@ class World:
                 self._recorder.failed(error)
             raise
 
-    def _run(self) -> Report:
+    def _run(self) -> RunReport:
         for server in self._running:
             server.start()
         for name, client in self._mix.clients.items():
@@ -208,7 +208,7 @@ class World:
             self._running,
             dial=self._mix.dial,
             scheduler=self._scheduler,
-            dates=self._dates,
+            unix_time=self._unix_time,
             rng=rng,
             until=self._options.seconds * SECOND_US // 4,
             may_lie=not self._options.churn,
@@ -255,7 +255,7 @@ class World:
             self._recorder.after_event()
         if self._invariants.check():
             if self._upgrade is not None:
-                self._dates.after_event()
+                self._unix_time.after_event()
             self._faults.after_event()
 
     # ------------------------------------------------------------------ after the faults
@@ -322,10 +322,10 @@ class World:
         for server, node in zip(members, nodes, strict=True):
             check_memory(server.id, node, keys=self._mix.memory_in_keys)
         if self._upgrade is not None:
-            self._dates.check_end()
+            self._unix_time.check_end()
         self._mix.check_histories(nodes[0])
 
-    def _report(self) -> Report:
+    def _report(self) -> RunReport:
         history = self._mix.history
         happened = sum(
             (server.happened for server in self._cluster.servers.values()), Counter[str]()
@@ -339,7 +339,7 @@ class World:
         happened["synced entries overwritten"] = sum(
             server.disk.record.overwritten for server in self._cluster.servers.values()
         )
-        return Report(
+        return RunReport(
             seed=self._options.seed,
             servers=len(self._running),
             members=len(self._members()),

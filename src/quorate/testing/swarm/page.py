@@ -14,11 +14,11 @@ from quorate.testing.simulator.recording import (
     RecordedFault,
     RecordedMessage,
     Recording,
-    ServerState,
+    ServerSample,
 )
 
 _FIELDS = {
-    "states": ServerState.__struct_fields__,
+    "states": ServerSample.__struct_fields__,
     "messages": RecordedMessage.__struct_fields__,
     "marks": RecordedFault.__struct_fields__,
     "calls": RecordedCall.__struct_fields__,

@@ -10,10 +10,10 @@ from quorate.compilation import IS_COMPILED
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.rare_events import RARE_EVENTS
-from quorate.testing.simulator.run import Report
+from quorate.testing.simulator.run import RunReport
 from quorate.testing.simulator.runner import RunResult
 
-_MEASURES: tuple[tuple[str, Callable[[Report], int]], ...] = (
+_MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
     ("operations acknowledged", lambda report: report.acknowledged + report.reads),
     ("of these appends", lambda report: report.acknowledged),
     ("appends whose result is unknown", lambda report: report.unknown),

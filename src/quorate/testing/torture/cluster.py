@@ -15,7 +15,7 @@ import msgspec
 from quorate.client.connection.ask import NoAnswerError, ask, leader_among
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, FreeSpace
+from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, ReportedSpace
 from quorate.testing.torture.proxies import Proxies
 from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
@@ -166,7 +166,7 @@ class ClusterUnderTest:
 
     def set_disk_faults(self, node: NodeId, faults: DiskFaults) -> None:
         self._disks[node].set_faults(faults)
-        if faults.syncs_fail or faults.free_space is not FreeSpace.NORMAL:
+        if faults.syncs_fail or faults.free_space is not ReportedSpace.NORMAL:
             self._expected_exits[node] = _DISK_FAULT_EXIT
 
     async def wait_for_exit(self, node: NodeId, timeout_s: float) -> bool:
@@ -244,7 +244,7 @@ class ClusterUnderTest:
         disk.set_faults(DiskFaults())
         if not has_failed:
             return
-        if faults.free_space is FreeSpace.NO_GROWTH:
+        if faults.free_space is ReportedSpace.NO_GROWTH:
             await self.wait_for_exit(node, _FULL_DISK_EXIT_TIMEOUT_S)
         elif not await self.wait_for_exit(node, _STOP_TIMEOUT_S):
             self.errors.append(f"node {node} is still running after its disk failed")

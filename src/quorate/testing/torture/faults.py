@@ -17,7 +17,7 @@ from quorate.client.core.errors import ClerkError
 from quorate.raft.configuration import NodeId
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.torture.cluster import ClusterUnderTest, NotRecoveredError
-from quorate.testing.torture.faulty_disk import DiskFaults, FreeSpace
+from quorate.testing.torture.faulty_disk import DiskFaults, ReportedSpace
 from quorate.testing.torture.proxies import Proxy
 
 FAULT_DURATION_S = (0.3, 4.0)
@@ -241,9 +241,9 @@ class MachineFaults:
 
     async def _fill_disk(self, seconds: float, log: Log) -> None:
         node = await self._leader_or_any()
-        free_space = self._rng.choice((FreeSpace.NO_GROWTH, FreeSpace.NONE))
+        free_space = self._rng.choice((ReportedSpace.NO_GROWTH, ReportedSpace.NONE))
         faults = DiskFaults(free_space=free_space)
-        if free_space is FreeSpace.NONE:
+        if free_space is ReportedSpace.NONE:
             log(f"disk of node {node}: no space left")
             await self._break_disk(node, faults, seconds, log)
         else:
@@ -291,7 +291,7 @@ _SLOW_NETWORK_BYTES_PER_S = (200_000.0, 2_000_000.0)
 _LARGE_VALUE_BYTES = 500_000
 
 
-class NetworkFaults:
+class ProxyFaults:
     """Faults of the network between the nodes. The random generator chooses nodes and details."""
 
     def __init__(self, cluster: ClusterUnderTest, rng: random.Random) -> None:

@@ -28,7 +28,7 @@ _INJECTED = "Input/output error (injected)"
 # ------------------------------------------------------------------ the control
 
 
-class FreeSpace(enum.StrEnum):
+class ReportedSpace(enum.StrEnum):
     """The space that the file system has left."""
 
     NORMAL = "normal"
@@ -50,7 +50,7 @@ class DiskFaults(msgspec.Struct, frozen=True, kw_only=True):
 
     sync_delay_s: float = 0.0
     syncs_fail: bool = False
-    free_space: FreeSpace = FreeSpace.NORMAL
+    free_space: ReportedSpace = ReportedSpace.NORMAL
 
 
 class DiskControl:
@@ -156,9 +156,9 @@ class FaultyFile:
 
     def write_at(self, offset: int, data: bytes) -> None:
         free_space = self._control.faults.free_space
-        if free_space is FreeSpace.NONE:
+        if free_space is ReportedSpace.NONE:
             self._write_part(offset + len(data) // 2, offset, data)
-        if free_space is FreeSpace.NO_GROWTH and offset + len(data) > self.size:
+        if free_space is ReportedSpace.NO_GROWTH and offset + len(data) > self.size:
             self._write_part(self.size, offset, data)
         self._write(offset, data)
 
@@ -179,7 +179,7 @@ class FaultyFile:
             self._file.truncate(size)
 
     def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
-        if self._control.faults.free_space is not FreeSpace.NORMAL and size > self.size:
+        if self._control.faults.free_space is not ReportedSpace.NORMAL and size > self.size:
             self._control.record_failure()
             raise DiskFullError(self._location, "preallocate")
         self._file.preallocate(size, is_lazy=is_lazy)
@@ -220,7 +220,7 @@ class FaultyDisk:
         return self._disk.names()
 
     def create(self, name: str) -> FaultyFile:
-        if self._control.faults.free_space is not FreeSpace.NORMAL:
+        if self._control.faults.free_space is not ReportedSpace.NORMAL:
             self._control.record_failure()
             raise DiskFullError(self.location(name), "create")
         return self._faulty(self._disk.create(name), name)

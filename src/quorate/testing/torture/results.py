@@ -80,7 +80,7 @@ class Bucket(msgspec.Struct, frozen=True, array_like=True):
     latency: Latency | None
 
 
-class Statistics(msgspec.Struct, frozen=True, kw_only=True):
+class TortureStatistics(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics about a run.
 
     Attributes:
@@ -153,7 +153,7 @@ class TortureResult(msgspec.Struct, frozen=True, kw_only=True):
 
     settings: TortureSettings
     started: int
-    statistics: Statistics
+    statistics: TortureStatistics
     faults: tuple[InjectedFault, ...]
     check: HistoryCheck
     resent: int
@@ -173,13 +173,13 @@ class TortureResult(msgspec.Struct, frozen=True, kw_only=True):
 
 def compute_statistics(
     calls: Sequence[FinishedCall], faults: Sequence[InjectedFault], started: int, ended: int
-) -> Statistics:
+) -> TortureStatistics:
     """Computes the statistics of the time between `started` and `ended` (microseconds)."""
     acknowledged = [call for call in calls if call.status is CallStatus.ACKNOWLEDGED]
     writes = sorted(call.finished for call in acknowledged if call.kind is not Kind.GET)
     statuses = Counter(call.status for call in calls)
     buckets = _buckets(calls, started, ended)
-    return Statistics(
+    return TortureStatistics(
         seconds=(ended - started) / 1e6,
         statuses={status: statuses[status] for status in CallStatus},
         reads=sum(call.kind is Kind.GET for call in acknowledged),

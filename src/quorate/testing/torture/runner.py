@@ -16,7 +16,7 @@ from quorate.testing.torture.faults import (
     FaultInjector,
     InjectedFault,
     MachineFaults,
-    NetworkFaults,
+    ProxyFaults,
 )
 from quorate.testing.torture.history import HistoryRecorder
 from quorate.testing.torture.history_check import FinalRead, check_histories
@@ -86,7 +86,7 @@ class TortureRunner:
         self._faults: list[InjectedFault] = []
         self._errors: list[str] = []
         machine = MachineFaults(self._cluster, random.Random(rng.random()))
-        network = NetworkFaults(self._cluster, random.Random(rng.random()))
+        network = ProxyFaults(self._cluster, random.Random(rng.random()))
         self._injectors = [
             FaultInjector(kinds, random.Random(rng.random()), self._faults, self._log)
             for kinds in (machine.kinds, network.kinds)

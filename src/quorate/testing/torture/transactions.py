@@ -19,7 +19,7 @@ _KEYS = ("transactions: red", "transactions: green", "transactions: blue")
 _COUNTER = "transactions: count"
 _MEAN_PAUSE_S = 0.02
 _TIMEOUT_S = 10
-_LIFE_S = 10**7
+_LONG_TTL_S = 10**7
 """Some keys have a time to live, which does not end during the test."""
 _LEASE_MS = 200
 _HAS_CHANGED = "Watched variable changed"
@@ -39,7 +39,7 @@ class TransactingClient:
         rng: chooses everything.
 
     Attributes:
-        name: see above.
+        name: of the client.
         history: what was executed, or may have been.
         expired_leases: the values of the leases that it has seen expire.
         unexpected_errors: other errors than faults explain.
@@ -109,7 +109,7 @@ class TransactingClient:
         value = f"{self.name}.{self._rounds}"
         self._written = dict.fromkeys(keys[: self._rng.randrange(1, len(keys) + 1)], value)
         for key, value in self._written.items():
-            client.set(key, value, ex=self._rng.choice((None, _LIFE_S)))
+            client.set(key, value, ex=self._rng.choice((None, _LONG_TTL_S)))
 
     def _all_at_once(self, client: redis.Redis) -> None:
         keys = self._draw_keys()

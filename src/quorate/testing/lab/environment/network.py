@@ -38,7 +38,7 @@ CHECK_US = 100 * MILLISECOND_US
 """How often a call checks, while its handler runs, whether the server still exists."""
 
 
-class Service(Protocol):
+class RpcService(Protocol):
     """Remote methods under one name."""
 
     def handle(self, method: str, arguments: bytes) -> Coroutine[Any, Any, bytes]:
@@ -59,13 +59,13 @@ class LabServer:
         busy_until: when it will have handled all requests received so far, in microseconds.
     """
 
-    def __init__(self, services: Mapping[str, Service]) -> None:
+    def __init__(self, services: Mapping[str, RpcService]) -> None:
         self.count = 0
         self.busy_until = 0
         self._services = services
 
     def handle(self, method: str, arguments: bytes) -> Coroutine[Any, Any, bytes]:
-        """Executes `Service.Method`."""
+        """Executes `RpcService.Method`."""
         service, _, name = method.rpartition(".")
         return self._services[service].handle(name, arguments)
 
@@ -79,7 +79,7 @@ class ClientEnd:
         self._network = network
 
     async def call(self, method: str, arguments: bytes) -> bytes | None:
-        """Calls `Service.Method` of the server.
+        """Calls `RpcService.Method` of the server.
 
         Returns:
             The reply; None if the call has failed: it may have been executed or not.

@@ -12,7 +12,7 @@ import msgspec
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SessionLimits
 from quorate.testing.lab.environment.edition import Lab
-from quorate.testing.lab.environment.network import ClientEnd, LabServer, Service
+from quorate.testing.lab.environment.network import ClientEnd, LabServer, RpcService
 from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
 from quorate.testing.lab.kv.clerk import LabClerk, make_clerk
@@ -102,7 +102,7 @@ class KvCluster:
             settings=self._settings,
             session_limits=self._session_limits,
         )
-        services: dict[str, Service] = {"KVServer": member.server, "Raft": member.server.peers}
+        services: dict[str, RpcService] = {"KVServer": member.server, "Raft": member.server.peers}
         self._network.add_server(server, LabServer(services))
 
     def shut_down(self, server: int) -> None:

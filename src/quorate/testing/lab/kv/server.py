@@ -25,7 +25,7 @@ from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import SendChunk
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.tasks import Future, Tasks
@@ -111,7 +111,7 @@ class KvServer:
         self._is_dead = False
         keeps_whole_log = settings.snapshots.max_raft_state == NEVER
         segment_size = WHOLE_LOG_SEGMENT_SIZE if keeps_whole_log else SEGMENT_SIZE
-        clock = Clock(tasks.scheduler, start=tasks.now)
+        clock = ServerClock(tasks.scheduler, start=tasks.now)
         store = open_store(persister, me=me, servers=len(ends), segment_size=segment_size)
         self.node = Node(
             store.identity,

@@ -28,7 +28,7 @@ class Writer(msgspec.Struct, frozen=True):
     settles: bool = False
 
 
-class Append(msgspec.Struct, eq=False):
+class RecordedAppend(msgspec.Struct, eq=False):
     """One append, with its outcome. Times are virtual microseconds.
 
     Attributes:
@@ -54,7 +54,7 @@ class Append(msgspec.Struct, eq=False):
         return b"%b:%d;" % (self.writer.name, self.number)
 
 
-class Read(msgspec.Struct, eq=False):
+class RecordedRead(msgspec.Struct, eq=False):
     """One read; `value` is None until it is answered. Times are virtual microseconds."""
 
     writer: Writer
@@ -68,43 +68,45 @@ class History:
     """The appends and reads of all clients."""
 
     def __init__(self) -> None:
-        self._operations: list[Append | Read] = []
+        self._operations: list[RecordedAppend | RecordedRead] = []
         self._numbers: dict[bytes, int] = {}
 
-    def begin_append(self, writer: Writer, key: bytes, now: int) -> Append:
+    def begin_append(self, writer: Writer, key: bytes, now: int) -> RecordedAppend:
         """Records an append, of an element that this method chooses."""
         number = self._numbers.get(writer.name, 0) + 1
         self._numbers[writer.name] = number
-        append = Append(writer, number, key, now)
+        append = RecordedAppend(writer, number, key, now)
         self._operations.append(append)
         return append
 
-    def begin_read(self, writer: Writer, key: bytes, now: int) -> Read:
-        read = Read(writer, key, now)
+    def begin_read(self, writer: Writer, key: bytes, now: int) -> RecordedRead:
+        read = RecordedRead(writer, key, now)
         self._operations.append(read)
         return read
 
     @staticmethod
-    def acknowledged(append: Append, length: int, now: int) -> None:
+    def acknowledged(append: RecordedAppend, length: int, now: int) -> None:
         append.outcome, append.ended, append.length = "acknowledged", now, length
 
     @staticmethod
-    def unknown(append: Append, now: int) -> None:
+    def unknown(append: RecordedAppend, now: int) -> None:
         """Records that the append took effect, or will, or never will."""
         append.outcome, append.ended = "unknown", now
 
     @staticmethod
-    def not_executed(append: Append, now: int) -> None:
+    def not_executed(append: RecordedAppend, now: int) -> None:
         """Records that the append never takes effect."""
         append.outcome, append.ended = "not executed", now
 
     @staticmethod
-    def answered(read: Read, value: bytes, now: int) -> None:
+    def answered(read: RecordedRead, value: bytes, now: int) -> None:
         read.value, read.ended = value, now
 
     def count(self, outcome: str) -> int:
         """Returns how many appends have an outcome."""
-        appends = (operation for operation in self._operations if isinstance(operation, Append))
+        appends = (
+            operation for operation in self._operations if isinstance(operation, RecordedAppend)
+        )
         return sum(append.outcome == outcome for append in appends)
 
     @property
@@ -112,14 +114,14 @@ class History:
         return sorted({operation.key for operation in self._operations})
 
     @property
-    def operations(self) -> Sequence[Append | Read]:
+    def operations(self) -> Sequence[RecordedAppend | RecordedRead]:
         """All appends and reads, in the order in which they began."""
         return self._operations
 
     @property
     def reads(self) -> int:
         """How many reads were answered."""
-        return sum(isinstance(o, Read) and o.value is not None for o in self._operations)
+        return sum(isinstance(o, RecordedRead) and o.value is not None for o in self._operations)
 
     def check(self, values: dict[bytes, bytes]) -> None:
         """Checks all outcomes against the final values of all keys.
@@ -129,12 +131,16 @@ class History:
                 was reported as not executed, a reply was wrong, a read was stale, or something
                 took effect out of order.
         """
-        of_key: dict[bytes, list[Append | Read]] = {key: [] for key in sorted(values)}
+        of_key: dict[bytes, list[RecordedAppend | RecordedRead]] = {
+            key: [] for key in sorted(values)
+        }
         for operation in self._operations:
             of_key[operation.key].append(operation)
         for key, operations in of_key.items():
             value = values[key]
-            appends = [operation for operation in operations if isinstance(operation, Append)]
+            appends = [
+                operation for operation in operations if isinstance(operation, RecordedAppend)
+            ]
             _check_contents(key, value, appends)
             places = _places(value, operations)
             _check_answers(key, value, operations, places)
@@ -159,7 +165,7 @@ _Places = dict[int, _Place]
 """By position among the key's operations; only of those that took effect."""
 
 
-def _check_contents(key: bytes, value: bytes, appends: list[Append]) -> None:
+def _check_contents(key: bytes, value: bytes, appends: list[RecordedAppend]) -> None:
     found = [element + b";" for element in value.split(b";")[:-1]]
     there = set(found)
     if len(there) != len(found):
@@ -180,7 +186,7 @@ def _check_contents(key: bytes, value: bytes, appends: list[Append]) -> None:
         raise HistoryError(f"{sorted(unexpected)!r} in {key!r} were never appended")
 
 
-def _places(value: bytes, operations: list[Append | Read]) -> _Places:
+def _places(value: bytes, operations: list[RecordedAppend | RecordedRead]) -> _Places:
     ends: dict[bytes, int] = {}
     end = 0
     for element in value.split(b";")[:-1]:
@@ -189,9 +195,9 @@ def _places(value: bytes, operations: list[Append | Read]) -> _Places:
     places: _Places = {}
     for position, operation in enumerate(operations):
         match operation:
-            case Read(value=bytes(seen)):
+            case RecordedRead(value=bytes(seen)):
                 places[position] = _Place(len(seen), len(seen))
-            case Append(element=element) if element in ends:
+            case RecordedAppend(element=element) if element in ends:
                 places[position] = _Place(ends[element] - len(element), ends[element])
             case _:
                 pass
@@ -199,17 +205,17 @@ def _places(value: bytes, operations: list[Append | Read]) -> _Places:
 
 
 def _check_answers(
-    key: bytes, value: bytes, operations: list[Append | Read], places: _Places
+    key: bytes, value: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
 ) -> None:
     for position, place in places.items():
         match operations[position]:
-            case Read(value=bytes(seen)) as read if not value.startswith(seen):
+            case RecordedRead(value=bytes(seen)) as read if not value.startswith(seen):
                 raise HistoryError(
                     f"a read of {key!r} that began at {read.begun} us gave {seen!r}, which the "
                     f"value never was",
                     read,
                 )
-            case Append(length=int(length)) as append if length != place.until:
+            case RecordedAppend(length=int(length)) as append if length != place.until:
                 raise HistoryError(
                     f"{append.element!r} was acknowledged with a length of {length}, but it ends "
                     f"at {place.until} of {key!r}",
@@ -219,7 +225,9 @@ def _check_answers(
                 pass
 
 
-def _check_times(key: bytes, operations: list[Append | Read], places: _Places) -> None:
+def _check_times(
+    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
+) -> None:
     """Checks that an operation that ended before another began has an earlier place."""
     begun = sorted(places, key=lambda position: operations[position].begun)
     ended = sorted(
@@ -246,7 +254,9 @@ def _check_times(key: bytes, operations: list[Append | Read], places: _Places) -
             )
 
 
-def _check_program_order(key: bytes, operations: list[Append | Read], places: _Places) -> None:
+def _check_program_order(
+    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
+) -> None:
     """Checks that the operations of an ordered writer took effect in the order of the program.
 
     An append with an unknown outcome may still take effect after a later read.
@@ -258,7 +268,7 @@ def _check_program_order(key: bytes, operations: list[Append | Read], places: _P
         writer = operation.writer
         if not writer.is_ordered:
             continue
-        before = (latest if isinstance(operation, Append) else latest_certain).get(writer)
+        before = (latest if isinstance(operation, RecordedAppend) else latest_certain).get(writer)
         if before is not None and place.after < places[before].until:
             raise HistoryError(
                 f"{_describe(operation)} of {key!r} is at {place.after}, before "
@@ -272,15 +282,17 @@ def _check_program_order(key: bytes, operations: list[Append | Read], places: _P
             latest_certain[writer] = position
 
 
-def _check_settled(key: bytes, operations: list[Append | Read], places: _Places) -> None:
+def _check_settled(
+    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
+) -> None:
     """Checks that an unknown append which the writer's own later read did not show never came."""
     unknown: dict[Writer, list[int]] = {}
     for position, place in places.items():
         operation = operations[position]
         match operation:
-            case Append(outcome="unknown", writer=writer) if writer.settles:
+            case RecordedAppend(outcome="unknown", writer=writer) if writer.settles:
                 unknown.setdefault(writer, []).append(position)
-            case Read(writer=writer, begun=begun):
+            case RecordedRead(writer=writer, begun=begun):
                 for earlier in unknown.get(writer, []):
                     append = operations[earlier]
                     assert append.ended is not None
@@ -295,13 +307,13 @@ def _check_settled(key: bytes, operations: list[Append | Read], places: _Places)
                 pass
 
 
-def _is_certain(operation: Append | Read) -> bool:
-    return isinstance(operation, Read) or operation.outcome == "acknowledged"
+def _is_certain(operation: RecordedAppend | RecordedRead) -> bool:
+    return isinstance(operation, RecordedRead) or operation.outcome == "acknowledged"
 
 
-def _describe(operation: Append | Read) -> str:
+def _describe(operation: RecordedAppend | RecordedRead) -> str:
     match operation:
-        case Append(element=element):
+        case RecordedAppend(element=element):
             return f"the append of {element!r}"
-        case Read(writer=writer):
+        case RecordedRead(writer=writer):
             return f"a read by {writer.name!r}"

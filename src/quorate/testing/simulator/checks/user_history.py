@@ -40,7 +40,7 @@ class UserVersion:
 
 
 @dataclass
-class Visit:
+class UserConnection:
     """One connection of a user.
 
     Attributes:
@@ -87,11 +87,13 @@ class UserHistory:
     def recent_passwords(self, name: str) -> list[str]:
         return [word for each in self._versions[name][-3:] for word in each.passwords or ()]
 
-    def _since(self, visit: Visit, time: int) -> list[UserVersion]:
+    def _since(self, visit: UserConnection, time: int) -> list[UserVersion]:
         """Returns the versions that may have been in force at some time from this one on."""
         return [each for each in self._versions[visit.name] if (each.replaced_at or time) >= time]
 
-    def check_reply(self, visit: Visit, needed: Rights, code: str, *, begun: int, now: int) -> None:
+    def check_reply(
+        self, visit: UserConnection, needed: Rights, code: str, *, begun: int, now: int
+    ) -> None:
         """Judges the reply to a call that needs these rights; `code` is `OK` or an error code."""
         allowed = {
             needed <= each.rights for each in self._since(visit, begun) if each.rights is not None
@@ -114,7 +116,7 @@ class UserHistory:
                 f"answered {code}: {visit}"
             )
 
-    def _may_be_logged_in(self, visit: Visit, begun: int) -> bool:
+    def _may_be_logged_in(self, visit: UserConnection, begun: int) -> bool:
         if visit.name == "default":  # its first password holds for open connections too
             return any(each.accepts(visit.password) for each in self._since(visit, begun))
         if visit.served_at is None:
@@ -125,7 +127,7 @@ class UserHistory:
             if each.rights is None and each.acknowledged_at is not None
         )
 
-    def _may_be_shut_out(self, visit: Visit) -> bool:
+    def _may_be_shut_out(self, visit: UserConnection) -> bool:
         versions = self._since(visit, visit.begun)
         if visit.name != "default" and visit.served_at is not None:
             return any(each.rights is None for each in versions)

@@ -12,10 +12,10 @@ from functools import partial
 
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.dates import Dates
+from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.announcement import PREVIEW_LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
@@ -37,7 +37,7 @@ class Upgrade:
         running: those that run; more may be added to the list.
         dial: connects to a server.
         scheduler: virtual time.
-        dates: is told how wrong the clocks are.
+        unix_time: is told how wrong the clocks are.
         rng: draws everything.
         until: when all servers are upgraded, in virtual microseconds.
         may_lie: whether clocks may lie. It takes members that never change: a single one would
@@ -51,7 +51,7 @@ class Upgrade:
         *,
         dial: Dial,
         scheduler: Scheduler,
-        dates: Dates,
+        unix_time: UnixTimeCheck,
         rng: random.Random,
         until: int,
         may_lie: bool,
@@ -59,14 +59,14 @@ class Upgrade:
         self._running = running
         self._dial = dial
         self._scheduler = scheduler
-        self._dates = dates
+        self._unix_time = unix_time
         self._rng = rng
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._parser = ReplyParser(ReplyLimits())
         minority = (len(running) - 1) // 2
         begins_with_latest = rng.random() < _BEGINS_WITH_LATEST
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
-        dates.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
+        unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:
             server.clock.unix_error_ms = rng.randint(-spread_ms, spread_ms)
             server.levels = UNANNOUNCED_LEVELS if server in behind else PREVIEW_LEVELS
@@ -132,7 +132,9 @@ class Upgrade:
                 for other in self._running:
                     server.node.level.dates.read(other.id, other.clock.unix_ms, server.clock.now)
                 server.node.level.dates.compare(server.clock.now)
-        self._dates.liars = len(self._running)  # until the correction, outages are not made up for
+        self._unix_time.liars = len(
+            self._running
+        )  # until the correction, outages are not made up for
 
     def _correct_date(self) -> None:
         """Repeats the order all through the run, so that it also comes late and twice."""
@@ -153,7 +155,7 @@ class Upgrade:
         errors = self._rng.sample([*range(-1_000, 0), *range(1, 1_000)], len(self._liars))
         for server, error in zip(self._liars, errors, strict=True):
             server.clock.unix_error_ms = error * _LIE_MS
-        self._dates.liars = len(self._liars)
+        self._unix_time.liars = len(self._liars)
 
     # ------------------------------------------------------------------ called by its stream
 

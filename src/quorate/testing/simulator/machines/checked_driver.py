@@ -10,7 +10,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.ready import Envelope
 from quorate.storage.store import Store
 from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import DiskJob, SendChunk, WriteChunk, WritePart
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.durable_record import DurableRecord
@@ -45,7 +45,7 @@ class CheckedDriver(MemoryDriver):
         self,
         node: Node,
         store: Store,
-        clock: Clock,
+        clock: ServerClock,
         transmit: Callable[[Envelope], None],
         *,
         record: DurableRecord,

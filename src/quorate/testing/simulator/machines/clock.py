@@ -13,7 +13,7 @@ FIRST_UNIX_MS = 1_700_000_000_000
 _PERMILLE = 1000
 
 
-class Clock:
+class ServerClock:
     """Converts between virtual time and local time, both in microseconds.
 
     Args:

@@ -20,7 +20,7 @@ from quorate.node.ready import GatewayReady
 from quorate.raft.ready import Envelope, LogWrite
 from quorate.replica.ready import ReplicaReady
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import (
     BackUp,
     DiskJob,
@@ -61,7 +61,7 @@ class MemoryDriver:
     """
 
     def __init__(
-        self, node: Node, store: Store, clock: Clock, transmit: Callable[[Envelope], None]
+        self, node: Node, store: Store, clock: ServerClock, transmit: Callable[[Envelope], None]
     ) -> None:
         self.node = node
         self.store = store

@@ -101,7 +101,7 @@ class Network:
         message: PeerMessage,
         deliver: Callable[[NodeId, PeerMessage], None],
     ) -> None:
-        """Sends a message; every copy that arrives is decoded anew."""
+        """Sends a message; every copy that arrives is decoded again."""
         if (sender, to) in self._speeds:
             self._send_slowly(sender, to, message, partial(deliver, sender))
             return

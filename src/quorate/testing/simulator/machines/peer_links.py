@@ -31,7 +31,7 @@ from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.process import Process
 from quorate.wire.peer_hello import (
@@ -57,7 +57,7 @@ class LinksOwner(Protocol):
         happened: counts what happens, by name.
     """
 
-    clock: Clock
+    clock: ServerClock
     happened: Counter[str]
 
     def received(self, sender: NodeId, message: PeerMessage) -> None:
@@ -81,14 +81,14 @@ class _Link:
         is_over: the link has ended, which its ends may not have noticed yet.
     """
 
-    def __init__(self, caller: "PeerLinks", called: "PeerLinks", hello: Hello) -> None:
+    def __init__(self, caller: "SimulatedLinks", called: "SimulatedLinks", hello: Hello) -> None:
         self.hello = hello
         self.caller = caller
         self.called = called
         self.is_judged = False
         self.is_over = False
 
-    def other_end(self, end: "PeerLinks") -> "PeerLinks":
+    def other_end(self, end: "SimulatedLinks") -> "SimulatedLinks":
         return self.called if end is self.caller else self.caller
 
     def close(self) -> None:
@@ -100,7 +100,7 @@ class _Link:
                 end.do_after(end.network.latency(), partial(end.link_lost, self))
 
 
-class PeerLinks:
+class SimulatedLinks:
     """The links of one process.
 
     Args:
@@ -124,7 +124,7 @@ class PeerLinks:
         store: Store,
         network: Network,
         draw_pause: Callable[[], int],
-        peer: Callable[[NodeId], "PeerLinks | None"],
+        peer: Callable[[NodeId], "SimulatedLinks | None"],
         process: Process,
         schedule_turn: Callable[[], None],
     ) -> None:

@@ -1,7 +1,7 @@
 """A queue of actions by time, in virtual or real time, and the fingerprint of what they did.
 
 In virtual time, the clock jumps to the next action that is due. In real time, actions run when the
-machine's clock says so (`pace`).
+machine's clock says so (`time_source`).
 """
 
 import heapq
@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from quorate.codec import crc32c
 from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.pace import Pace, VirtualPace
+from quorate.testing.simulator.machines.time_source import TimeSource, VirtualTime
 
 MAX_AT_ONCE = 100_000
 """More actions than this at one time are taken for an endless loop."""
@@ -21,15 +21,15 @@ class Scheduler:
     Actions that are due at one time run in the order in which they were scheduled.
 
     Args:
-        pace: how time passes; virtual by default.
+        time_source: how time passes; virtual by default.
 
     Attributes:
         now: the present time. It does not change while an action runs.
     """
 
-    def __init__(self, pace: Pace | None = None) -> None:
+    def __init__(self, time_source: TimeSource | None = None) -> None:
         self.now = 0
-        self._pace = pace or VirtualPace()
+        self._time_source = time_source or VirtualTime()
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._at_once = 0
@@ -57,7 +57,7 @@ class Scheduler:
         while self._queue and self._queue[0][0] <= time:
             self.step()
             after_each()
-        self.now = max(self.now, self._pace.wait_until(time))
+        self.now = max(self.now, self._time_source.wait_until(time))
 
     def step(self) -> None:
         """Waits for the next action and runs it.
@@ -68,7 +68,7 @@ class Scheduler:
         if not self._queue:
             raise LivenessError("deadlock: everything waits, and nothing is scheduled")
         due, _, action = heapq.heappop(self._queue)
-        now = self._pace.wait_until(due)
+        now = self._time_source.wait_until(due)
         if now != self.now:
             self.now = now
             self._at_once = 0

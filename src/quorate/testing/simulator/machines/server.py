@@ -24,15 +24,15 @@ from quorate.replica.replicated_state import UnknownLevelError
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.checked_driver import AppliedState, CheckedDriver
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.memory_disk import StoppedError
 from quorate.testing.simulator.machines.network import Network
-from quorate.testing.simulator.machines.peer_links import PeerLinks
+from quorate.testing.simulator.machines.peer_links import SimulatedLinks
 from quorate.testing.simulator.machines.process import Process, ProcessFailure
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server_disk import CLUSTER_ID, ServerDisk
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Timing
 from quorate.testing.simulator.settings import ServerSettings
 from quorate.wire.announcement import FEATURES
@@ -107,7 +107,7 @@ class SimulatedServer:
         self.levels = settings.node.levels
         self.patience_us: int | None = _PATIENCE_US
         self.founders = founders
-        self.clock = Clock(
+        self.clock = ServerClock(
             scheduler, start=hardware.clock_start_us, rate_permille=hardware.clock_rate_permille
         )
         self.node: Node | None = None
@@ -125,9 +125,9 @@ class SimulatedServer:
         self._handshakes = handshakes
         self._slices = hardware.slices
         self._states: list[AppliedState] = []
-        self._links: PeerLinks | None = None
+        self._links: SimulatedLinks | None = None
         self._timing: Timing | None = None
-        self._connections: dict[Stream, int] = {}
+        self._connections: dict[ClientStream, int] = {}
         self._client_hosts = count()
         self.disk = ServerDisk(member.id, founders, scheduler=scheduler, rng=rng, settings=settings)
         network.attach(self.id, self)
@@ -269,7 +269,7 @@ class SimulatedServer:
             first_term=node.raft.current_term,
             first_index=node.raft.last_index,
         )
-        self._links = PeerLinks(
+        self._links = SimulatedLinks(
             hello,
             node,
             owner=self,
@@ -424,7 +424,7 @@ class SimulatedServer:
 
         self.feed(tell, schedules_turn=False)
 
-    def stream_opened(self, stream: Stream) -> bool:
+    def stream_opened(self, stream: ClientStream) -> bool:
         if self.driver is None or self._timing is None:
             return False
         # A host for each connection, so that failed logins slow down no other client.
@@ -433,14 +433,14 @@ class SimulatedServer:
         self._timing.schedule_turn()
         return True
 
-    def stream_data(self, stream: Stream, data: bytes) -> None:
+    def stream_data(self, stream: ClientStream, data: bytes) -> None:
         def feed(node: Node) -> None:
             if stream in self._connections:
                 node.gateway.client_data(self._connections[stream], data, self.clock.now)
 
         self.feed(feed)
 
-    def stream_lost(self, stream: Stream) -> None:
+    def stream_lost(self, stream: ClientStream) -> None:
         def close(_node: Node) -> None:
             if self.driver is not None and stream in self._connections:
                 self.driver.close_connection(self._connections.pop(stream))

@@ -11,13 +11,13 @@ from quorate.testing.simulator.machines.scheduler import Scheduler
 class StreamServer(Protocol):
     """The server's end of a stream."""
 
-    def stream_opened(self, stream: "Stream") -> bool:
+    def stream_opened(self, stream: "ClientStream") -> bool:
         """Accepts a client's connection; returns False if the server is down."""
 
-    def stream_data(self, stream: "Stream", data: bytes) -> None:
+    def stream_data(self, stream: "ClientStream", data: bytes) -> None:
         """Takes bytes that the client has sent."""
 
-    def stream_lost(self, stream: "Stream") -> None:
+    def stream_lost(self, stream: "ClientStream") -> None:
         """Frees what belongs to a connection that has ended."""
 
 
@@ -34,7 +34,7 @@ class StreamClient(Protocol):
         """Called when the connection was refused, or has ended."""
 
 
-class Stream:
+class ClientStream:
     """One connection. Data arrives in order, each piece after a latency of its own.
 
     Args:

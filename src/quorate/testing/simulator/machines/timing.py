@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from quorate.testing.simulator.machines.clock import Clock
+from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import WriteChunk, WritePart
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.process import Process
@@ -52,7 +52,7 @@ class DrawnTiming:
         driver: MemoryDriver,
         process: Process,
         *,
-        clock: Clock,
+        clock: ServerClock,
         rng: random.Random,
         draw_sync_time: Callable[[], int],
         turn_us: int,

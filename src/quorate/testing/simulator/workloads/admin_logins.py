@@ -9,7 +9,7 @@ from quorate.protocol.levels import Since
 from quorate.storage import users_file
 from quorate.testing.simulator.checks.user_history import ADMIN_PASSWORD
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import Stream, StreamClient
+from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.resp_client import encode_command
 
@@ -25,7 +25,7 @@ class AdminLogins:
     def __init__(self, server_at: Callable[[str], SimulatedServer], dial: Dial) -> None:
         self._server_at = server_at
         self._dial = dial
-        self._early: list[Stream] = []
+        self._early: list[ClientStream] = []
         self._avoids_earlier_levels = False
 
     def knows_users(self, address: str) -> bool:
@@ -36,7 +36,7 @@ class AdminLogins:
             return False
         return node.state.level >= Since.USERS or users_file.FILE_NAME in server.disk.files.names()
 
-    def dial(self, address: str, client: StreamClient) -> Stream:
+    def dial(self, address: str, client: StreamClient) -> ClientStream:
         stream = _LoggingIn(address, client, self._dial).stream
         if not self.knows_users(address):
             self._early.append(stream)

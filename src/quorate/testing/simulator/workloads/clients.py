@@ -16,9 +16,9 @@ from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.ready import Connect
 from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.history import Append, History, Read, Writer
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import Stream, StreamClient
+from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
 from quorate.testing.simulator.settings import ClientSettings
 from quorate.wire.resp_client import (
     ReceivedReply,
@@ -28,7 +28,7 @@ from quorate.wire.resp_client import (
     encode_commands,
 )
 
-Dial = Callable[[str, StreamClient], Stream]
+Dial = Callable[[str, StreamClient], ClientStream]
 """Connects a client to the server at an address."""
 
 LARGEST_VALUE_BYTES = 40_000
@@ -85,7 +85,7 @@ class ClerkClient:
         self._concurrency = concurrency
         self._core = ClerkCore(servers, rng, settings.clerk)
         self._links: dict[int, _ClerkLink] = {}
-        self._pending: dict[int, Append | Read] = {}
+        self._pending: dict[int, RecordedAppend | RecordedRead] = {}
         self._stopped = False
         self._timer = 0
 
@@ -124,15 +124,15 @@ class ClerkClient:
     def _ended(self, ticket: int, result: object) -> None:
         now = self._scheduler.now
         match self._pending.pop(ticket), result:
-            case Append() as append, NotExecutedError():
+            case RecordedAppend() as append, NotExecutedError():
                 self._history.not_executed(append, now)
-            case Append() as append, OutcomeUnknownError():
+            case RecordedAppend() as append, OutcomeUnknownError():
                 self._history.unknown(append, now)
-            case Append() as append, int(length):
+            case RecordedAppend() as append, int(length):
                 self._history.acknowledged(append, length, now)
-            case Read() as read, bytes(value):
+            case RecordedRead() as read, bytes(value):
                 self._history.answered(read, value, now)
-            case Read(), ClerkError():
+            case RecordedRead(), ClerkError():
                 pass
             case call, unexpected:
                 raise AssertionError(f"{call} ended with {unexpected!r}")
@@ -243,10 +243,10 @@ class PlainClient:
         self._rng = rng
         self._settings = settings
         self._connections = 0
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._writer = Writer(b"")
         self._parser = ReplyParser(ReplyLimits())
-        self._pending: deque[Append | Read] = deque()
+        self._pending: deque[RecordedAppend | RecordedRead] = deque()
         self._stopped = False
 
     @property
@@ -268,7 +268,7 @@ class PlainClient:
         self._parser = ReplyParser(ReplyLimits())
         self._stream = self._dial(self._rng.choice(self._servers), self)
 
-    def _send_commands(self, stream: Stream) -> None:
+    def _send_commands(self, stream: ClientStream) -> None:
         """Sends a few commands, and again after a pause, until the connection ends."""
         if self._stopped or self._stream is not stream:
             return
@@ -302,25 +302,25 @@ class PlainClient:
     def connection_lost(self) -> None:
         self._stream = None
         for call in self._pending:
-            if isinstance(call, Append):
+            if isinstance(call, RecordedAppend):
                 self._history.unknown(call, self._scheduler.now)
         self._pending.clear()
         self._scheduler.after(self._rng.randrange(1, 10 * self._settings.pause_us), self.start)
 
-    def _ended(self, call: Append | Read, reply: object) -> None:
+    def _ended(self, call: RecordedAppend | RecordedRead, reply: object) -> None:
         now = self._scheduler.now
         match call, reply:
-            case Append(), int(length):
+            case RecordedAppend(), int(length):
                 self._history.acknowledged(call, length, now)
-            case Append(), ErrorReply(code="UNKNOWN"):
+            case RecordedAppend(), ErrorReply(code="UNKNOWN"):
                 self._history.unknown(call, now)
-            case Append(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER" | "OOM"):
+            case RecordedAppend(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER" | "OOM"):
                 self._history.not_executed(call, now)
-            case Read(), bytes(value):
+            case RecordedRead(), bytes(value):
                 self._history.answered(call, value, now)
-            case Read(), None:
+            case RecordedRead(), None:
                 self._history.answered(call, b"", now)
-            case Read(), ErrorReply(code="UNAVAILABLE" | "NOTLEADER"):
+            case RecordedRead(), ErrorReply(code="UNAVAILABLE" | "NOTLEADER"):
                 pass
             case _:
                 raise AssertionError(f"{call} was answered {reply!r}")
@@ -363,7 +363,7 @@ class LargeValuesClient:
         self._max_bytes = max_bytes
         self._keys = keys
         self._pause_us = pause_us
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._is_waiting = False
         self._stopped = False
 
@@ -382,7 +382,7 @@ class LargeValuesClient:
         if self._stream is not None:
             self._stream.close()
 
-    def _write(self, stream: Stream | None) -> None:
+    def _write(self, stream: ClientStream | None) -> None:
         if self._stopped or stream is None or self._stream is not stream:
             return
         key = b"large-%d" % self._rng.randrange(self._keys)

@@ -4,13 +4,13 @@ import random
 from collections.abc import Callable, Sequence
 
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.dates import Dates, Moment
+from quorate.testing.simulator.checks.unix_time import TimeSample, UnixTimeCheck
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
-_LIVES_MS = (50, 500, 3_000, 20_000)
+_TTLS_MS = (50, 500, 3_000, 20_000)
 """The longest times to live."""
 _LONGEST_WAIT_US = 3_000_000
 """Keys are read within this time, expired or not."""
@@ -19,7 +19,7 @@ _READ_AGAIN = 0.5
 _FEW = (1, 8, 30)
 CROWD = 2_500
 """More keys than two entries free."""
-_CROWD_LIVES_MS = (500, 2_000)
+_CROWD_TTLS_MS = (500, 2_000)
 _SCANNED = 400
 """About how many keys of a crowd one command asks for."""
 
@@ -33,7 +33,7 @@ class ExpiringClient:
         servers: their addresses.
         dial: connects to one.
         scheduler: virtual time.
-        dates: judges the answers.
+        unix_time: judges the answers.
         rng: draws everything.
         pause_us: the longest pause between two rounds.
         crowds: the share of rounds with a crowd.
@@ -49,7 +49,7 @@ class ExpiringClient:
         servers: list[str],
         dial: Dial,
         scheduler: Scheduler,
-        dates: Dates,
+        unix_time: UnixTimeCheck,
         rng: random.Random,
         pause_us: int,
         crowds: float,
@@ -59,24 +59,24 @@ class ExpiringClient:
         self._servers = servers
         self._dial = dial
         self._scheduler = scheduler
-        self._dates = dates
+        self._unix_time = unix_time
         self._rng = rng
         self._pause_us = pause_us
         self._crowds = crowds
         self._stopped = False
         self._is_over = True
         self._rounds = 0
-        self._lives_ms: dict[bytes, int] = {}
-        self._written = (dates.now, dates.now)
+        self._ttls_ms: dict[bytes, int] = {}
+        self._written = (unix_time.now, unix_time.now)
         self._found: set[bytes] = set()
-        self._scan_begun = dates.now
+        self._scan_begun = unix_time.now
         # The commands under way, and what follows.
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._parser = ReplyParser(ReplyLimits())
         self._commands = b""
         self._replies: list[ReceivedReply] = []
         self._awaited = 0
-        self._begun = dates.now
+        self._begun = unix_time.now
         self._finish: Callable[[], None] = self.start
         self._repeat: Callable[[], None] = self.start
 
@@ -100,23 +100,23 @@ class ExpiringClient:
         if self._is_over:
             return
         self._rounds += 1
-        longest_ms = self._rng.choice(_LIVES_MS)
+        longest_ms = self._rng.choice(_TTLS_MS)
         if self.checked and self._rng.random() < self._crowds:
-            lives_ms = [self._rng.choice(_CROWD_LIVES_MS)] * CROWD
+            ttls_ms = [self._rng.choice(_CROWD_TTLS_MS)] * CROWD
         else:
             count = self._rng.choice(_FEW)
-            lives_ms = [self._rng.randrange(1, longest_ms) for _ in range(count)]
-        self._lives_ms = {b"%d-%d" % (self._rounds, at): ms for at, ms in enumerate(lives_ms)}
-        self.sent += len(lives_ms)
-        commands = [("SET", key, "v", "PX", ms) for key, ms in self._lives_ms.items()]
+            ttls_ms = [self._rng.randrange(1, longest_ms) for _ in range(count)]
+        self._ttls_ms = {b"%d-%d" % (self._rounds, at): ms for at, ms in enumerate(ttls_ms)}
+        self.sent += len(ttls_ms)
+        commands = [("SET", key, "v", "PX", ms) for key, ms in self._ttls_ms.items()]
         self._send(commands, then=self._keys_are_set, otherwise=self.start)
 
     def _keys_are_set(self) -> None:
-        self._written = (self._begun, self._dates.now)
+        self._written = (self._begun, self._unix_time.now)
         self._read_later()
 
     def _read_later(self) -> None:
-        longest_us = 1_000 * max(self._lives_ms.values())
+        longest_us = 1_000 * max(self._ttls_ms.values())
         self._after(min(2 * longest_us, _LONGEST_WAIT_US), self._read)
 
     def _go_on(self) -> None:
@@ -126,16 +126,16 @@ class ExpiringClient:
             self._after(self._pause_us, self.start)
 
     def _read(self) -> None:
-        if len(self._lives_ms) == CROWD:
+        if len(self._ttls_ms) == CROWD:
             self._found.clear()
-            self._scan_begun = self._dates.now
+            self._scan_begun = self._unix_time.now
             self._scan(0)
         else:
-            commands = [("GET", key) for key in self._lives_ms]
+            commands = [("GET", key) for key in self._ttls_ms]
             self._send(commands, then=self._keys_are_read, otherwise=self._read)
 
     def _keys_are_read(self) -> None:
-        for key, reply in zip(self._lives_ms, self._replies, strict=True):
+        for key, reply in zip(self._ttls_ms, self._replies, strict=True):
             self._check(key, is_there=reply is not None, begun=self._begun)
         self._go_on()
 
@@ -155,14 +155,14 @@ class ExpiringClient:
         if int(cursor):
             self._scan(int(cursor))
             return
-        for key in self._lives_ms:
+        for key in self._ttls_ms:
             self._check(key, is_there=key in self._found, begun=self._scan_begun)
         self._go_on()
 
-    def _check(self, key: bytes, *, is_there: bool, begun: Moment) -> None:
+    def _check(self, key: bytes, *, is_there: bool, begun: TimeSample) -> None:
         self.checked += 1
-        self._dates.check_key(
-            key, self._lives_ms[key], written=self._written, is_there=is_there, begun=begun
+        self._unix_time.check_key(
+            key, self._ttls_ms[key], written=self._written, is_there=is_there, begun=begun
         )
 
     # ------------------------------------------------------------------ commands
@@ -193,7 +193,7 @@ class ExpiringClient:
 
     def connected(self) -> None:
         assert self._stream is not None
-        self._begun = self._dates.now
+        self._begun = self._unix_time.now
         self._stream.send_to_server(self._commands)
 
     def data_received(self, data: bytes) -> None:

@@ -15,8 +15,8 @@ from quorate.testing.checker.transactions import (
     NotSerializableError,
     check_transactions,
 )
-from quorate.testing.simulator.checks.dates import Dates
 from quorate.testing.simulator.checks.history import History
+from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.checks.user_history import GUARDED_KEYS
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.draws import (
@@ -38,7 +38,7 @@ from quorate.testing.simulator.workloads.clients import (
 from quorate.testing.simulator.workloads.collection_scripts import CollectionScripts
 from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringClient
 from quorate.testing.simulator.workloads.lua_clients import MEMORY_IN_KEYS, LuaClients
-from quorate.testing.simulator.workloads.redis_client import RedisClient
+from quorate.testing.simulator.workloads.redis_client import SimulatedRedisClient
 from quorate.testing.simulator.workloads.scripted_client import Script, ScriptedClient
 from quorate.testing.simulator.workloads.transaction_client import (
     TRANSACTED_KEYS,
@@ -67,7 +67,7 @@ class ClientMix:
     Args:
         cluster: which they use.
         options: of the run.
-        dates: the true time, by which keys have to expire.
+        unix_time: the true time, by which keys have to expire.
         rng: draws the settings of the clients that every run has.
 
     Attributes:
@@ -77,12 +77,16 @@ class ClientMix:
     """
 
     def __init__(
-        self, cluster: SimulatedCluster, options: RunOptions, dates: Dates, rng: random.Random
+        self,
+        cluster: SimulatedCluster,
+        options: RunOptions,
+        unix_time: UnixTimeCheck,
+        rng: random.Random,
     ) -> None:
         self._cluster = cluster
         self._scheduler = cluster.scheduler
         self._options = options
-        self._dates = dates
+        self._unix_time = unix_time
         self._rng = rng
         self._logins = AdminLogins(cluster.server_at, cluster.dial)
         self.history = History()
@@ -186,11 +190,11 @@ class ClientMix:
         self._add_scripts({f"lua-{n}": lua.work for n in range(_LUA_CLIENTS)}, self.dial, rng)
         return lua
 
-    def _build_redis_clients(self) -> list[RedisClient]:
+    def _build_redis_clients(self) -> list[SimulatedRedisClient]:
         cluster = KnownCluster(tuple(self._cluster.addresses))
-        clients: list[RedisClient] = []
+        clients: list[SimulatedRedisClient] = []
         for number in range(_REDIS_CLIENTS if self._options.redis_clients else 0):
-            self.clients[f"redis-{number}"] = client = RedisClient(
+            self.clients[f"redis-{number}"] = client = SimulatedRedisClient(
                 b"redis-%d" % number,
                 cluster,
                 dial=self.dial,
@@ -218,7 +222,7 @@ class ClientMix:
             servers=self._cluster.addresses,
             dial=self.dial,
             scheduler=self._scheduler,
-            dates=self._dates,
+            unix_time=self._unix_time,
             rng=random.Random(rng.getrandbits(64)),
             pause_us=_EXPIRING_PAUSE_US,
             crowds=rng.choice(_CROWDS) if own_window >= CROWD else 0.0,

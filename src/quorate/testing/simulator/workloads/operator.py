@@ -22,7 +22,7 @@ from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.testing.simulator.workloads.late_orders import LateOrders, state_of
 from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
@@ -308,7 +308,7 @@ class _Connection:
         self._address = address
         self._command: _Command = ()
         self._parser = ReplyParser(ReplyLimits())
-        self.stream: Stream = dial(address, self)
+        self.stream: ClientStream = dial(address, self)
 
     def connected(self) -> None:
         self.stream.send_to_server(encode_command("QUORATE.STATUS"))

@@ -17,7 +17,7 @@ from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
-from quorate.testing.simulator.checks.history import Append, History, Read, Writer
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.workloads.clients import Dial, random_key
@@ -40,16 +40,16 @@ class _Call(msgspec.Struct, frozen=True):
         watched: the read after `WATCH`; the first operation appends to its key.
     """
 
-    operations: list[Append | Read]
+    operations: list[RecordedAppend | RecordedRead]
     is_transaction: bool = False
-    watched: Read | None = None
+    watched: RecordedRead | None = None
 
     @property
-    def appends(self) -> list[Append]:
-        return [each for each in self.operations if isinstance(each, Append)]
+    def appends(self) -> list[RecordedAppend]:
+        return [each for each in self.operations if isinstance(each, RecordedAppend)]
 
 
-class RedisClient:
+class SimulatedRedisClient:
     """One connection of a pool, with one call at a time.
 
     Args:
@@ -128,7 +128,7 @@ class RedisClient:
         self._writers += 1
         return Writer(b"%b-%d" % (self._name, self._writers), is_ordered=True)
 
-    def _draw_operations(self) -> list[Append | Read]:
+    def _draw_operations(self) -> list[RecordedAppend | RecordedRead]:
         history, rng, now = self._history, self._rng, self._scheduler.now
         begins = (history.begin_append, history.begin_append, history.begin_read)
         return [
@@ -139,7 +139,9 @@ class RedisClient:
     def _send(self, call: _Call) -> None:
         self._calls.append(call)
         commands = [
-            [b"APPEND", each.key, each.element] if isinstance(each, Append) else [b"GET", each.key]
+            [b"APPEND", each.key, each.element]
+            if isinstance(each, RecordedAppend)
+            else [b"GET", each.key]
             for each in call.operations
         ]
         if call.is_transaction:
@@ -147,7 +149,7 @@ class RedisClient:
             commands = [*first, [b"MULTI"], *commands, [b"EXEC"]]
         self._execute(call, commands, partial(self._take_replies, call))
 
-    def _change_watched(self, read: Read, replies: list[Any]) -> None:
+    def _change_watched(self, read: RecordedRead, replies: list[Any]) -> None:
         self._note(read, replies[-1])
         if read.value is None or replies[1] != b"OK":
             self._pause()
@@ -169,16 +171,16 @@ class RedisClient:
         self.counts[outcome] += 1
         self._pause()
 
-    def _note(self, operation: Append | Read, reply: object) -> None:
+    def _note(self, operation: RecordedAppend | RecordedRead, reply: object) -> None:
         now = self._scheduler.now
         match operation, reply:
-            case Append(), int(length):
+            case RecordedAppend(), int(length):
                 self._history.acknowledged(operation, length, now)
-            case Append(), Exception():
+            case RecordedAppend(), Exception():
                 self._history.not_executed(operation, now)
-            case Read(), bytes() | None:
+            case RecordedRead(), bytes() | None:
                 self._history.answered(operation, reply or b"", now)
-            case Read(), Exception():
+            case RecordedRead(), Exception():
                 pass
             case _:
                 raise AssertionError(f"{operation} was answered {reply!r}")

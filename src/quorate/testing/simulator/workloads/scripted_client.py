@@ -5,7 +5,7 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
@@ -42,7 +42,7 @@ class ScriptedClient:
         self._scheduler = scheduler
         self._rng = rng
         self._stopped = False
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._script: Script | None = None
         self._parser = ReplyParser()
         self._replies: list[ReceivedReply] = []

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.checker.transactions import Executed
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import Stream
+from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
@@ -57,7 +57,7 @@ class TransactionClient:
         self._stopped = False
         self._is_over = True
         self._rounds = 0
-        self._stream: Stream | None = None
+        self._stream: ClientStream | None = None
         self._parser = ReplyParser(ReplyLimits())
         self._replies: list[ReceivedReply] = []
         self._awaited = 0

@@ -11,9 +11,9 @@ from quorate.testing.simulator.checks.user_history import (
     ALL_RIGHTS,
     GUARDED_KEYS,
     Rights,
+    UserConnection,
     UserHistory,
     UserVersion,
-    Visit,
 )
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.workloads.admin_logins import AdminLogins
@@ -102,7 +102,7 @@ class UserScripts:
         passwords = (
             ["", "any", ADMIN_PASSWORD] if name == "default" else history.recent_passwords(name)
         )
-        visit = Visit(
+        visit = UserConnection(
             name, rng.choice(passwords or ["any"]), begun, self._logins.knows_users(address)
         )
         if visit.password and (code := _code((yield [f"AUTH {name} {visit.password}"]))) != "OK":

@@ -34,8 +34,8 @@ _KEEPS_TIME_US = 5_000_000
 """Servers that have heard a leader within this time know the time."""
 
 
-class Moment(msgspec.Struct, frozen=True):
-    """What is known of the date at one moment.
+class TimeSample(msgspec.Struct, frozen=True):
+    """What is known of the date at one point in time.
 
     Attributes:
         applied_ms: the latest date of an entry that a server has applied.
@@ -46,7 +46,7 @@ class Moment(msgspec.Struct, frozen=True):
     present_ms: int
 
 
-class Dates:
+class UnixTimeCheck:
     """Watches the date.
 
     Args:
@@ -80,9 +80,9 @@ class Dates:
         return FIRST_UNIX_MS + self._scheduler.now // 1000
 
     @property
-    def now(self) -> Moment:
+    def now(self) -> TimeSample:
         """What is known of the present date."""
-        return Moment(self._applied_ms, 0 if self._is_held_up else self._present_ms)
+        return TimeSample(self._applied_ms, 0 if self._is_held_up else self._present_ms)
 
     @property
     def _present_ms(self) -> int:
@@ -186,25 +186,25 @@ class Dates:
     def check_key(
         self,
         key: bytes,
-        lives_ms: int,
+        ttl_ms: int,
         *,
-        written: tuple[Moment, Moment],
+        written: tuple[TimeSample, TimeSample],
         is_there: bool,
-        begun: Moment,
+        begun: TimeSample,
     ) -> None:
         """Checks the answer to a read that ends now.
 
         Args:
             key: names the key in the error.
-            lives_ms: its time to live.
-            written: the moments when the write of the key began and ended.
+            ttl_ms: its time to live.
+            written: the samples from when the write of the key began and ended.
             is_there: the answer.
-            begun: the moment when the read began.
+            begun: the sample from when the read began.
 
         Raises:
             HistoryError: the key was gone too early, or there too late.
         """
-        earliest_ms, latest_ms = (moment.applied_ms + lives_ms for moment in written)
+        earliest_ms, latest_ms = (sample.applied_ms + ttl_ms for sample in written)
         if not is_there:
             if self._applied_ms < earliest_ms:
                 early_ms = earliest_ms - self._applied_ms

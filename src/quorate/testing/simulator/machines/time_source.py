@@ -1,14 +1,14 @@
 """How time passes on a scheduler: in jumps, or as on the machine's clock.
 
-The one module of the simulator that reads a clock. Code on a scheduler runs at either pace and
-cannot tell which.
+The one module of the simulator that reads a clock. Code on a scheduler cannot tell which source
+of time it has.
 """
 
 import time
 from typing import Protocol
 
 
-class Pace(Protocol):
+class TimeSource(Protocol):
     """Decides how long a wait takes."""
 
     def wait_until(self, due: int) -> int:
@@ -16,7 +16,7 @@ class Pace(Protocol):
         ...
 
 
-class VirtualPace:
+class VirtualTime:
     """Time jumps to whatever is due next."""
 
     def wait_until(self, due: int) -> int:
@@ -24,10 +24,10 @@ class VirtualPace:
 
 
 _CHECK_NS = 1_000_000
-"""How often a `RealPace` reads how much processor time it has used: that takes a system call."""
+"""How often a `RealTime` reads how much processor time it has used: that takes a system call."""
 
 
-class RealPace:
+class RealTime:
     """Waits take real time, and work takes the processor time that it needs.
 
     The clock stops while other programs have the processor. All servers of a test share one thread,
