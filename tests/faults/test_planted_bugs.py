@@ -33,7 +33,7 @@ QUICK = {
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",
 }
-"""These run in `make test`; `make soak` runs the others."""
+"""These run in `make test`, at least one for each check; `make soak` runs the others."""
 
 
 @cache
@@ -53,7 +53,12 @@ def test_planted_bug_is_found(bug_id):
         f"seed {bug.seed} ends with {failure}, not with {bug.symptom!r}. If a change of the "
         f"product has changed the run, find another seed: .venv/bin/python -m tests.faults {bug_id}"
     )
-    check_passes(bug.run, bug.seed)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("bug_id", BUGS)
+def test_run_passes_without_its_bug(bug_id):
+    check_passes(BUGS[bug_id].run, BUGS[bug_id].seed)
 
 
 def test_replaced_entries_are_noticed():

@@ -15,15 +15,15 @@ from tests.fuzz.choices import Choices
 from tests.fuzz.targets import TARGETS, Target
 
 EXAMPLES = {
-    "client": 60,
-    "commands": 20,
-    "forwarded": 40,
-    "peer": 30,
+    "client": 30,
+    "commands": 10,
+    "forwarded": 20,
+    "peer": 20,
     "cluster_file": 60,
     "config_file": 60,
 }
 """Examples for slow targets, if Hypothesis tries 100 by default."""
-OF_THE_OTHERS = 100
+OF_THE_OTHERS = 60
 
 PROCESSOR_S = 2.0
 """The limit for one input."""

@@ -149,7 +149,7 @@ SUSPENDED_S = 3
     ("name", "variant", "least_s"),
     [
         ("TestBasicAgree2B", "production", 0.3),  # an election alone takes that
-        ("TestOnePartition3A", "clerk", 2.5),
+        pytest.param("TestOnePartition3A", "clerk", 2.5, marks=pytest.mark.soak),
     ],
 )
 def test_real_clock_waits(name, variant, least_s):
@@ -160,6 +160,8 @@ def test_real_clock_waits(name, variant, least_s):
     assert least_s < outcome.duration_us / 1_000_000 <= time.perf_counter() - begun
 
 
+@pytest.mark.long
+@pytest.mark.processes
 def test_real_clock_stops_without_processor():
     command = [sys.executable, "-m", "quorate.cli", "lab", "BasicAgree", "--clock", "real"]
     with subprocess.Popen(
@@ -195,14 +197,7 @@ def traces(seed):
 
 
 @pytest.mark.long
-def test_seed_decides_the_run():
-    found = traces(seed=7)
-    assert found == traces(seed=7)
-    assert all(map(ne, found, traces(seed=8)))
-
-
-@pytest.mark.long
-def test_hash_seed_changes_nothing():
+def test_seed_decides_the_run_whatever_the_hash_seed():
     program = f"import json; from {__name__} import traces; print(json.dumps(traces(seed=7)))"
     found = [
         json.loads(
@@ -216,7 +211,8 @@ def test_hash_seed_changes_nothing():
         )
         for seed in ("1", "2")
     ]
-    assert found == 2 * [traces(seed=7)]
+    assert found[0] == found[1]
+    assert all(map(ne, found[0], traces(seed=8)))
 
 
 # --------------------------------------------------------------------- choosing

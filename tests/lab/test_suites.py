@@ -1,4 +1,7 @@
-"""All tests of the lab pass with one seed; `quorate lab --count` tries more."""
+"""All tests of the lab pass with one seed; `quorate lab --count` tries more.
+
+`make lab` runs them all. Here, those that repeat another one in a variant are left to `make soak`.
+"""
 
 import pytest
 
@@ -14,11 +17,22 @@ def run(scenario, *, edition=Edition.Y2018):
     return Judgement.on(played.histories).applied_to(played.outcome)
 
 
+def case(scenario, *, in_ci):
+    marks = () if in_ci else pytest.mark.soak
+    return pytest.param(scenario, id=f"{scenario.name}-{scenario.variant}", marks=marks)
+
+
 # --------------------------------------------------------------------- Raft
 
 
+def is_main_variant(scenario):
+    """Whether it has the settings of production, or no variant of its test has them."""
+    variants = {other.variant for other in RAFT_SCENARIOS if other.name == scenario.name}
+    return scenario.variant == "production" or "production" not in variants
+
+
 @pytest.mark.parametrize(
-    "scenario", RAFT_SCENARIOS, ids=lambda scenario: f"{scenario.name}-{scenario.variant}"
+    "scenario", [case(scenario, in_ci=is_main_variant(scenario)) for scenario in RAFT_SCENARIOS]
 )
 def test_raft_passes(scenario):
     outcome = run(scenario)
@@ -64,8 +78,13 @@ SAMPLE = {
 """Seconds, calls and operations of the generic tests in the course's handout."""
 ALSO_ON_REQUEST = ("TestPersistConcurrentUnreliable3A",)
 """Runs here with all its variants, also with those that only run on request."""
-LONG = {"TestSnapshotRecover3B", "TestSnapshotRecoverManyClients3B"}
-"""Have tens of thousands of operations and take half a minute each, so `make soak` runs them."""
+GENERIC_IN_CI = {
+    ("TestBasic3A", "clerk"),
+    ("TestUnreliable3A", "plain"),
+    ("TestPersistPartitionUnreliableLinearizable3A", "clerk"),
+    ("TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable3B", "plain"),
+}
+"""The generic tests are one function with switches. These four set each switch at least once."""
 UNRELIABLE_WITHOUT_PARTITIONS = ("TestUnreliable3A", "TestPersistConcurrentUnreliable3A")
 
 
@@ -73,10 +92,9 @@ UNRELIABLE_WITHOUT_PARTITIONS = ("TestUnreliable3A", "TestPersistConcurrentUnrel
 @pytest.mark.parametrize(
     "scenario",
     [
-        pytest.param(
+        case(
             scenario,
-            id=f"{scenario.name}-{scenario.variant}",
-            marks=[pytest.mark.soak] if scenario.name in LONG else [],
+            in_ci=scenario.name not in SAMPLE or (scenario.name, scenario.variant) in GENERIC_IN_CI,
         )
         for scenario in KV_SCENARIOS
         if scenario.variant not in ON_REQUEST or scenario.name in ALSO_ON_REQUEST

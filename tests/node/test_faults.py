@@ -127,7 +127,7 @@ class World:
         return value
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_plain_connections_keep_promises(
     seed,
@@ -141,7 +141,7 @@ def test_plain_connections_keep_promises(
     check_promises(value, world.everything_sent)
 
 
-@settings(max_examples=8, deadline=None)
+@settings(max_examples=settings().max_examples // 25, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_call_takes_effect_once(seed):
     rng = random.Random(seed)

@@ -3,8 +3,8 @@
 One seed gives one world: a cluster, a climate (how often each event happens), and a history. In the
 first phase there are faults, and the invariants are checked after each step. Then all faults stop,
 and progress must follow within a bounded time. The name of a failing test is its replay:
-`pytest "tests/raft/test_random_worlds.py::NAME"`. `QUORATE_WORLDS=1000` tries that many seeds of
-each kind of world.
+`pytest "tests/raft/test_random_worlds.py::NAME"`. Each kind of world has one seed in
+`make test` and more in `make soak`; `QUORATE_WORLDS=1000` tries that many.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from tests.raft.cluster import Cluster
 from tests.raft.worlds import SETTINGS, World, first_disks
 
 WORLDS = int(os.environ.get("QUORATE_WORLDS", "4"))
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, WORLDS))]
 STEPS = 5000
 
 
-@pytest.mark.parametrize("seed", range(WORLDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 5])
 @pytest.mark.parametrize("kind", SETTINGS)
@@ -41,7 +42,7 @@ def test_random_worlds(kind, size, start, seed):
     world.progress()
 
 
-@pytest.mark.parametrize("seed", range(WORLDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 4])
 @pytest.mark.parametrize("kind", churn.KINDS)

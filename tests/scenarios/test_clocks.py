@@ -11,6 +11,7 @@ leader whose monotonic clock jumps was suspended: it steps down before it stamps
 """
 
 import ast
+import re
 from pathlib import Path
 
 import pytest
@@ -52,7 +53,10 @@ def clocks_read():
     """Yields each module of the product, with what it uses of the modules that know the time."""
     for path in SOURCE.rglob("*.py"):
         name = str(path.relative_to(SOURCE))
-        for node in ast.walk(ast.parse(path.read_text())):
+        text = path.read_text()
+        if not re.search(r"\btime\.\w|^\s*(from|import) .*\b(date)?time\b", text, re.MULTILINE):
+            continue  # parsing all modules takes seconds
+        for node in ast.walk(ast.parse(text)):
             match node:
                 case ast.Attribute(value=ast.Name(id="time"), attr=attribute):
                     yield name, attribute

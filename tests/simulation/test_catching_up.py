@@ -73,7 +73,7 @@ class Load(SnapshotCluster):
 
     def _after_event(self):
         self.invariants.check()
-        self.largest = max(self.largest, self.leader.node.status().raft_state_bytes)
+        self.largest = max(self.largest, self.leader.driver.store.raft_state_bytes)
 
     def has_caught_up(self):
         """Whether the victim gets entries instead of snapshots, and lacks only the latest."""
@@ -82,7 +82,7 @@ class Load(SnapshotCluster):
         return not raft.sending and has_applied(self.victim, index)
 
     def has_short_log(self):
-        return self.leader.node.status().raft_state_bytes <= LIMIT
+        return self.leader.driver.store.raft_state_bytes <= LIMIT
 
 
 def test_follower_catches_up_under_load():

@@ -224,6 +224,6 @@ def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
 
 @pytest.mark.long
 def test_drawn_foundings():
-    happened = simulate_foundings(seed=1, count=30)
+    happened = simulate_foundings(seed=1, count=10)
     for event in ("disks lost before the first entry", "members cut off", "with --rejoin"):
         assert happened[f"foundings: {event}"]

@@ -1,6 +1,7 @@
 """The runs of a swarm: options, counted events, failures, and how they are reduced."""
 
 from collections import deque
+from functools import cache
 
 import msgspec
 import pytest
@@ -16,7 +17,7 @@ from quorate.testing.simulator.faults.damage import damage_log
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.rare_events import RARE_EVENTS, count_rare_events
+from quorate.testing.simulator.rare_events import RARE_EVENTS
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.runner import record, shrink, simulate
 from quorate.testing.simulator.world import World
@@ -28,8 +29,14 @@ def changed(**options):
     return msgspec.structs.replace(OPTIONS, **options)
 
 
+@cache
+def result_of(options):
+    """Simulates a run of the product as it is, once for all tests."""
+    return simulate(options)
+
+
 def faults_of(options):
-    result = simulate(options)
+    result = result_of(options)
     assert result.failure is None
     return result.faults
 
@@ -64,13 +71,15 @@ def test_left_out_client_does_nothing():
 
 
 def test_slower_tempo_has_fewer_faults():
-    fast = faults_of(changed(seconds=10))
-    slow = faults_of(changed(seconds=10, tempo=10))
+    fast = faults_of(OPTIONS)
+    slow = faults_of(changed(tempo=10))
     assert sum(slow.values()) < sum(fast.values()) / 2
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 5))]
+)
 def test_no_fault_continues_after_healing(seed, monkeypatch):
     """Faults with several steps must not go on: links that flap, a leader that is to be paused."""
     healed = []
@@ -117,10 +126,7 @@ def test_names_are_unique():
 
 
 def test_counting_changes_nothing():
-    alone = World(OPTIONS).run()
-    with count_rare_events():
-        counted = World(OPTIONS).run()
-    assert alone == counted
+    assert World(OPTIONS).run() == result_of(OPTIONS).report
 
 
 # ---------------------------------------------------------------------- failures

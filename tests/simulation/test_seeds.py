@@ -7,132 +7,86 @@ import pytest
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.world import World
 
-SECONDS = 5
-SEEDS = 10
-CHURN_SEEDS = 20
-"""With fewer seeds, a test might have no run in which a disk is lost: half of them lose none."""
+pytestmark = pytest.mark.long
 
 
-def run_seeds(first_seed, count, *, churn=False):
+def batches(in_ci, *, size, last):
+    """Returns ranges of seeds: a short one for CI, and batches up to a last seed for the soak."""
+    soak = (range(first, first + size) for first in range(in_ci.start, last, size))
+    cases = [pytest.param(seeds, marks=pytest.mark.soak) for seeds in soak]
+    return pytest.mark.parametrize(
+        "seeds", [in_ci, *cases], ids=lambda seeds: f"{seeds[0]} to {seeds[-1]}"
+    )
+
+
+def run_all(all_options):
     """Simulates some runs; returns how often each event happened in them."""
     counts = Counter()
-    for seed in range(first_seed, first_seed + count):
-        options = RunOptions(seed=seed, seconds=SECONDS, churn=churn)
+    for options in all_options:
         print(f"replay it with: {options.command}")
         world = World(options)
         report = world.run()
         counts.update(report.happened)
         counts.update(acknowledged=report.acknowledged, reads=report.reads)
         counts.update(unknown=report.unknown, leaders=report.leaders, changes=report.changes)
-        counts.update(faults=sum(world.faults.values()))
+        counts.update(world.faults, faults=sum(world.faults.values()))
     return counts
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [
-        *range(1, 31, SEEDS),
-        *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(31, 1001, SEEDS)),
-    ],
-)
-def test_random_runs_pass(first_seed):
-    counts = run_seeds(first_seed, SEEDS)
+@batches(range(1, 6), size=10, last=1000)
+def test_random_runs_pass(seeds):
+    counts = run_all(RunOptions(seed=seed, seconds=5) for seed in seeds)
     # The runs prove something: clients got answers, and there were faults.
-    assert counts["acknowledged"] >= 100 * SEEDS
-    assert counts["reads"] >= 30 * SEEDS
-    assert counts["leaders"] >= 2 * SEEDS
-    assert counts["faults"] >= 5 * SEEDS
-    assert counts["unknown"] >= SEEDS
-    assert counts["snapshots taken"] >= 10 * SEEDS
-    assert counts["states restored"] >= SEEDS
+    assert counts["acknowledged"] >= 100 * len(seeds)
+    assert counts["reads"] >= 30 * len(seeds)
+    assert counts["leaders"] >= 2 * len(seeds)
+    assert counts["faults"] >= 5 * len(seeds)
+    assert counts["unknown"] >= len(seeds)
+    assert counts["snapshots taken"] >= 10 * len(seeds)
+    assert counts["states restored"] >= len(seeds)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [
-        1,
-        *(
-            pytest.param(seed, marks=pytest.mark.soak)
-            for seed in range(1 + CHURN_SEEDS, 541, CHURN_SEEDS)
-        ),
-    ],
-)
-def test_random_runs_with_churn_pass(first_seed):
-    counts = run_seeds(first_seed, CHURN_SEEDS, churn=True)
-    # Fewer appends than above: between two changes there may be no majority for a while.
-    assert counts["acknowledged"] >= 75 * CHURN_SEEDS
-    assert counts["reads"] >= 30 * CHURN_SEEDS
-    assert counts["changes"] >= 4 * CHURN_SEEDS
-    assert counts["servers refused"] >= CHURN_SEEDS
+@batches(range(1, 6), size=20, last=540)  # a smaller batch may lose no disk: half of the runs don't
+def test_random_runs_with_churn_pass(seeds):
+    counts = run_all(RunOptions(seed=seed, seconds=5, churn=True) for seed in seeds)
+    # Fewer appends than with fixed members: between two changes there may be no majority.
+    assert counts["acknowledged"] >= 75 * len(seeds)
+    assert counts["reads"] >= 30 * len(seeds)
+    assert counts["changes"] >= 4 * len(seeds)
+    assert counts["servers refused"] >= len(seeds)
     assert counts["disks lost"] >= 1
-    assert counts["states restored"] >= CHURN_SEEDS
+    assert counts["states restored"] >= len(seeds)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1 + SEEDS, 1001, SEEDS))],
-)
-def test_random_runs_with_upgrades_pass(first_seed):
-    counts = Counter()
-    for seed in range(first_seed, first_seed + SEEDS):
-        options = draw_options(seed, seconds=6, upgrade=True)
-        print(f"replay it with: {options.command}")
-        world = World(options)
-        counts.update(world.run().happened)
-        counts.update(world.faults)
-    assert counts["expiring keys read"] >= 10 * SEEDS
-    assert counts["transactions"] >= 50 * SEEDS
-    assert counts["end all leadership"] >= SEEDS // 5
-    assert counts["job paused"] >= 10 * SEEDS
+@batches(range(1, 6), size=10, last=1000)
+def test_random_runs_with_upgrades_pass(seeds):
+    counts = run_all(draw_options(seed, seconds=6, upgrade=True) for seed in seeds)
+    assert counts["expiring keys read"] >= 10 * len(seeds)
+    assert counts["transactions"] >= 50 * len(seeds)
+    assert counts["end all leadership"] >= len(seeds) // 5
+    assert counts["job paused"] >= 10 * len(seeds)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [11, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 101, SEEDS))],
-)
-def test_random_runs_with_users_pass(first_seed):
-    counts = Counter()
-    for seed in range(first_seed, first_seed + SEEDS):
-        options = draw_options(seed, seconds=6, tempo=3, users=True)
-        print(f"replay it with: {options.command}")
-        counts.update(World(options).run().happened)
+@batches(range(11, 14), size=10, last=100)
+def test_random_runs_with_users_pass(seeds):
+    counts = run_all(draw_options(seed, seconds=6, tempo=3, users=True) for seed in seeds)
     for name in ("changes", "OK", "NOPERM", "NOAUTH", "WRONGPASS"):
-        assert counts[f"users: {name}"] >= SEEDS, name
+        assert counts[f"users: {name}"] >= len(seeds), name
     assert counts["users: first passwords"] >= 1
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [11, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 101, SEEDS))],
-)
-def test_random_runs_with_collections_pass(first_seed):
-    counts = Counter()
-    for seed in range(first_seed, first_seed + SEEDS):
-        options = draw_options(seed, seconds=6, tempo=3, collections=True)
-        print(f"replay it with: {options.command}")
-        counts.update(World(options).run().happened)
+@batches(range(11, 14), size=10, last=100)
+def test_random_runs_with_collections_pass(seeds):
+    counts = run_all(draw_options(seed, seconds=6, tempo=3, collections=True) for seed in seeds)
     for name in ("list pop", "hash expire", "set pop", "zset pop", "large ones read", "OOM"):
-        assert counts[f"collections: {name}"] >= SEEDS, name
+        assert counts[f"collections: {name}"] >= len(seeds), name
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "first_seed",
-    [11, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 101, SEEDS))],
-)
-def test_random_runs_with_scripts_pass(first_seed):
-    counts = Counter()
-    for seed in range(first_seed, first_seed + SEEDS):
-        options = draw_options(seed, seconds=6, tempo=3, scripts=True)
-        print(f"replay it with: {options.command}")
-        counts.update(World(options).run().happened)
+@batches(range(11, 14), size=10, last=100)
+def test_random_runs_with_scripts_pass(seeds):
+    counts = run_all(draw_options(seed, seconds=6, tempo=3, scripts=True) for seed in seeds)
     for name in ("finished", "undone", "refused"):
-        assert counts[f"scripts: {name}"] >= SEEDS, name
+        assert counts[f"scripts: {name}"] >= len(seeds), name
 
 
 def run_with_everything(seed):
@@ -140,7 +94,6 @@ def run_with_everything(seed):
     World(draw_options(seed, seconds=6, tempo=3, slices=False, **features)).run()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [223, 679])
 def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
     """A follower had only the first entry, and took the cluster for one with users.
@@ -150,7 +103,6 @@ def test_login_at_a_new_cluster_that_stays_at_level_1(seed):
     run_with_everything(seed)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [211, 399])
 def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk(seed):
     """The judge expected an entry for a deadline of which the leader could not know yet.

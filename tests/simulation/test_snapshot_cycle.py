@@ -117,24 +117,21 @@ OWN_ENTRIES = (("snapshots received", 1), ("own entries replaced", 1))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 3))
-def test_power_fails_at_each_operation(seed):
-    assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed) >= 30
+def test_power_fails_at_each_operation():
+    assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1) >= 30
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_power_fails_in_a_start(seed):
-    assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed, in_start=True) >= 8
+def test_power_fails_in_a_start():
+    assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1, in_start=True) >= 8
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_power_fails_on_a_deposed_leader(seed):
-    assert fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=seed) >= 10
+def test_power_fails_on_a_deposed_leader():
+    assert fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=1) >= 10
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(4, 54))
+@pytest.mark.parametrize("seed", range(2, 54))
 def test_power_fails_on_many_seeds(seed):
     fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed)
     fail_at_each_operation(run_script, *SNAPSHOTS, seed=seed, in_start=True)
