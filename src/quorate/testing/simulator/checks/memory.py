@@ -8,12 +8,14 @@ import gc
 from collections import deque
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 
+from quorate.kv.table.definition import Definition
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.errors import InvariantError
 
-_SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType)
-"""Types of objects that are not followed; a method would lead to the simulator."""
+_SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType, Definition)
+"""Types of objects that are not followed: code and the definitions of commands do not grow, and a
+method would lead to the simulator."""
 
 _OBJECTS = 1000
 """A node without entries and sessions holds about 700."""
@@ -75,4 +77,6 @@ def _held_by(holder: object) -> list[object]:
     """
     if isinstance(holder, deque) and holder.maxlen is not None:
         return [item for item in holder if not isinstance(item, int)]
+    if isinstance(holder, dict) and isinstance(next(iter(holder.values()), None), Definition):
+        return []  # a table of commands, which all nodes share
     return gc.get_referents(holder)
