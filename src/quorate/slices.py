@@ -1,4 +1,4 @@
-"""Long work in slices, so that a node keeps Raft's time while a command runs.
+"""Long work in slices, so that a node meets Raft's deadlines while a command runs.
 
 Code that may take long calls `pause_point` now and then, at most about a millisecond apart. If it
 runs as the job of a `Slicer` and its slice is over, it stops there, with its whole stack, until the
@@ -31,7 +31,7 @@ class SliceTimer(Protocol):
 
 
 class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
-    """Runs one job after the other, and tells its caller with each switch whether the job is done.
+    """Runs jobs one at a time; each switch back to the caller reports whether the job is done.
 
     Between jobs it does not refer to the node, so both can be freed.
     """
@@ -49,7 +49,7 @@ def _run_jobs(caller: greenlet) -> None:
 
 
 def pause_point() -> None:
-    """Lets the node do other work here, if the present slice is over."""
+    """Lets the node do other work here, if the current slice is over."""
     worker = getcurrent()
     if type(worker) is _Worker:
         if worker.is_cancelled:  # a script may have caught the first one
@@ -70,7 +70,7 @@ def in_parts(items: Sequence[ItemT], size: int = PART_ITEMS) -> Iterator[Sequenc
 
 
 class Slicer:
-    """Runs one job at a time, a slice with each call. It stays in the thread of its first job.
+    """Runs one job at a time, one slice per call. It stays in the thread of its first job.
 
     Args:
         timer: decides where slices end. Without one, each job runs to its end at once.

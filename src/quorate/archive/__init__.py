@@ -1,4 +1,4 @@
-"""The archive of a cluster: its log and some snapshots, from which any moment can be restored.
+"""A cluster's archive: its log and some snapshots, for restoring to any point in time.
 
 This package does no I/O of its own. It reads and writes through an `ObjectStore`.
 """

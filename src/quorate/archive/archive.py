@@ -26,7 +26,7 @@ from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import read_sections
 
 _MAX_FOREIGN_OBJECTS = 100
-"""A folder is no archive if its `log/` begins with more objects of other kinds."""
+"""A folder is not an archive if its `log/` begins with more unrelated objects than this."""
 
 
 class _Label(msgspec.Struct):
@@ -37,13 +37,13 @@ class Archive:
     """One cluster's archive. Any thread may use it. Its methods raise `ArchiveError`.
 
     Args:
-        store: where it is kept.
-        cluster_id: of its cluster.
-        folder: in the store; by default the one in which nodes write it.
+        store: the store that holds it.
+        cluster_id: the id of its cluster.
+        folder: its folder in the store; by default the one that nodes write to.
 
     Attributes:
-        cluster_id: see above.
-        location: for messages.
+        cluster_id: the id of its cluster.
+        location: its name in messages to an operator.
     """
 
     def __init__(self, store: ObjectStore, cluster_id: str, folder: str | None = None) -> None:
@@ -56,7 +56,7 @@ class Archive:
         return self._store.location(self._folder + part.name)
 
     def pieces(self, *, ending_from: int = 0) -> Iterator[Piece]:
-        """Lists the pieces that end with this entry or a later one, by their last entries."""
+        """Lists the pieces that end with this entry or a later one, sorted by last entry."""
         found = self._objects(names.LOG, names.before_pieces(ending_from))
         return filter(None, map(names.parse_piece, found))
 
@@ -98,7 +98,7 @@ class Archive:
         return decode_piece(data, piece, self.location_of(piece))
 
     def find_entry(self, index: int) -> Entry | None:
-        """Reads an entry from the piece that ends next; None if that has none that can be read."""
+        """Reads an entry from the first piece that can hold it; None if missing or unreadable."""
         piece = next(self.pieces(ending_from=index), None)
         if piece is None or piece.first > index:
             return None
@@ -118,7 +118,7 @@ class Archive:
         self._store.put(self._folder + names.LABEL, ReadableBytes(label))
 
     def add_marker(self, name: str) -> None:
-        """Writes an object of which only the name counts; see `memory`."""
+        """Writes a marker, whose content does not matter; see `memory`."""
         self._store.put(self._folder + name, ReadableBytes(b"\n"))
 
     def claim(self, origin: Origin) -> bool:
@@ -135,7 +135,7 @@ class Archive:
         return identities <= {origin.identity}
 
     def origin(self) -> Origin:
-        """Returns that of the archive's cluster; `NO_ORIGIN` if the archive does not tell it."""
+        """Returns the origin of the archive's cluster; `NO_ORIGIN` if none is recorded."""
         identities = self._identities()
         if len(identities) != 1:
             return NO_ORIGIN
@@ -162,9 +162,9 @@ class Archive:
 
         Args:
             file: the snapshot.
-            location: names it in errors.
-            writer: the node; see `names`.
-            clock_offsets: of that node, for level 1.
+            location: its name in errors.
+            writer: the node's part of the object's name; see `names`.
+            clock_offsets: that node's offsets, which give a snapshot of level 1 its Unix time.
         """
         with reading(location):
             sections = read_sections(file, location)
@@ -183,7 +183,7 @@ class Archive:
 
 
 def find_archive(store: ObjectStore) -> Archive:
-    """Returns the archive that a store is, or the only one in it.
+    """Returns the archive at the root of a store, or else the only archive in its folders.
 
     Raises:
         ArchiveError: there is none, or there are several.
@@ -206,7 +206,7 @@ def find_archive(store: ObjectStore) -> Archive:
 
 def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
     label = store.read(folder + names.LABEL)
-    if label is None:  # a bucket's expiry rule takes it first; the folder is named by the id too
+    if label is None:  # a bucket's expiry rule removes it first; the folder has the id too
         name = store.location(folder.removesuffix("/")).rstrip("/").rpartition("/")[2]
         archive = Archive(store, unquote(name), folder)
         return archive if archive.has_objects() else None

@@ -1,7 +1,7 @@
-"""Dates for the entries of level 1, which carry only cluster time.
+"""Unix times for the entries of level 1, which carry only cluster time.
 
-Cluster time stands still between two terms, for an outage of any length, but never within one. So
-one offset from the wall clock holds for a whole term.
+Cluster time pauses between two terms, for an outage of any length, but never within one. So one
+offset from the wall clock holds for a whole term.
 """
 
 from collections.abc import Mapping
@@ -16,7 +16,7 @@ MAX_TERMS = 100
 
 
 def nearest_offset_ms(offsets: ClockOffsets, term: int) -> int:
-    """Returns the offset of a term; if that was not measured, of the next one that was."""
+    """Returns the offset of a term; if it was not measured, that of the next measured term."""
     return offsets[min((each for each in offsets if each >= term), default=max(offsets))]
 
 
@@ -29,7 +29,7 @@ class ClockComparison:
         self._guess_ms = 0
 
     def measure(self, now: int, date_ms: int) -> None:
-        """Takes in what the wall clock shows."""
+        """Records a reading of the wall clock."""
         raft, term = self._raft, self._raft.last_term
         self._guess_ms = date_ms - raft.last_time_ms
         if raft.leader is None or term != raft.current_term:
@@ -37,8 +37,8 @@ class ClockComparison:
         if time_ms := raft.time_ms(now):
             self._offsets[term] = date_ms - time_ms
         else:
-            # A leader of the first release does not tell the time. Its last entry was made some
-            # time ago, so the least guess is the best.
+            # A leader of the first release does not send cluster time. Its last entry was made some
+            # time ago, so the smallest estimate is the best.
             self._offsets[term] = min(self._guess_ms, self._offsets.get(term, self._guess_ms))
         if len(self._offsets) > MAX_TERMS:
             del self._offsets[min(self._offsets)]

@@ -1,8 +1,8 @@
-"""Shows a `DateSearch` the parts of an archive that it needs, without replaying them.
+"""Feeds a `DateSearch` the parts of an archive that it needs, without replaying them.
 
-A *segment* is the log between two snapshots. Without a correction its dates only grow, so the names
-of its snapshots tell whether it holds a date. Each snapshot names the last correction before it, so
-all corrections are found with few reads.
+A *segment* is the log between two snapshots. Without a correction its Unix times only grow, so the
+names of its snapshots show whether it contains the target. Each snapshot names the last correction
+before it, so all corrections are found with few reads.
 """
 
 from bisect import bisect_left

@@ -1,8 +1,8 @@
-"""Finds a date in a log in which dates may have been wrong, have jumped, or were corrected.
+"""Finds a Unix time in a log whose times may have been wrong, have jumped, or been corrected.
 
-An *offset* is a date minus cluster time. By right clocks it never falls, since cluster time can
-stand still but not hurry. So if the cluster's offset at some moment exceeds that of any later
-reading of a clock, the cluster's date was ahead at that moment.
+An *offset* is Unix time minus cluster time. With correct clocks it never decreases, because cluster
+time can pause but cannot run fast. So if the cluster's offset at some entry exceeds the offset of
+any later clock reading, the cluster's Unix time was ahead at that entry.
 """
 
 from dataclasses import dataclass
@@ -51,7 +51,7 @@ class _Point:
 
 @dataclass(frozen=True, slots=True, order=True)
 class _Reading:
-    """The offsets of the cluster's date and of a clock, at one index."""
+    """The offsets of the cluster's Unix time and of a clock, at one index."""
 
     index: int
     offset_ms: int
@@ -60,7 +60,7 @@ class _Reading:
 
 
 class _Crossing(NamedTuple):
-    """The date has passed the wanted one between two points; without `after`, since the last."""
+    """Two points between which the target time lies; without `after`, at or after the log's end."""
 
     before: _Point
     after: _Point | None
@@ -77,10 +77,10 @@ class _Crossing(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The last entry before a date, and remarks that begin with `warning:` or `note:`.
+    """The last entry before the target, and remarks that begin with `warning:` or `note:`.
 
-    `index` is None if the log has no such entry, or has level 1 there. A replay up to the date then
-    gives the right state or the right refusal.
+    `index` is None if the log has no such entry, or has level 1 there. A replay up to the target
+    time then produces either the right state or the right error.
     """
 
     index: int | None
@@ -92,13 +92,13 @@ def _archiver(point: _Point) -> str:
 
 
 class DateSearch:
-    """Is shown the parts of a log that hold the date, all corrections, and the end of the log.
+    """Searches the parts of a log that hold the target time, all corrections, and the log's end.
 
     Args:
-        date_ms: the wanted date.
+        date_ms: the target, in milliseconds since 1970.
 
     Attributes:
-        index: of the last entry that it was shown.
+        index: the index of the last entry that was added.
     """
 
     def __init__(self, date_ms: int) -> None:
@@ -116,13 +116,13 @@ class DateSearch:
         self.add_snapshot(head)
 
     def add_snapshot(self, head: SectionHead) -> None:
-        """Goes on to a snapshot, over a gap if entries are missing."""
+        """Advances to a snapshot, across a gap if entries are missing."""
         if self._last is None or head.last_applied > self.index:
             self._level = head.level
             self._add(_Point(head.last_applied, head.time_ms, head.calendar))
 
     def add_entry(self, entry: Entry, clock_offsets: ClockOffsets) -> None:
-        """Goes on to the entry after `index`."""
+        """Advances to the entry after `index`."""
         calendar = Calendar() if self._last is None else self._last.calendar
         calendar = calendar_after(calendar, entry, self._level)
         if entry.kind is EntryKind.LEVEL:
@@ -150,21 +150,21 @@ class DateSearch:
             self._crossings.append(_Crossing(before, after, is_jump))
 
     def conclude(self, source: str, *, clock_ms: int | None) -> Found:
-        """Returns where the date is.
+        """Returns the position of the target time.
 
         Args:
-            source: names the log in errors.
-            clock_ms: what this machine's clock shows; None if that is not to count.
+            source: the name of the log in errors.
+            clock_ms: this machine's wall clock; None to ignore it.
 
         Raises:
-            NoSuchPointInTimeError: the date does not stand for one state.
+            NoSuchPointInTimeError: the time does not identify exactly one state.
         """
         last, crossings = self._last, list(self._crossings)
         if last is None:
             return Found(None)
         if last.date_ms <= self._date_ms <= max(clock_ms or 0, last.date_ms):
             crossings.append(_Crossing(last, None))
-        # A jump to a wrong date has passed dates that the cluster has really had later.
+        # A jump to a wrong time skips over times that the cluster really reached later.
         real = [each for each in crossings if not (each.is_jump and self._error(each, clock_ms))]
         wanted = format_date(self._date_ms)
         if len(real) > 1:
@@ -176,7 +176,7 @@ class DateSearch:
         if not crossings:
             return Found(None)
         crossing = (real or crossings)[-1]
-        # One node's clock is too little for a refusal.
+        # One node's clock is not enough evidence to refuse.
         if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
             raise NoSuchPointInTimeError(
                 f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
@@ -209,13 +209,13 @@ class DateSearch:
         return ()
 
     def _error(self, crossing: _Crossing, clock_ms: int | None) -> str:
-        """Says how the cluster's date was wrong there; empty if nothing shows that."""
+        """Describes how the cluster's time was wrong at a crossing; empty without evidence."""
         before, after, is_jump = crossing
         assert after is not None
         offset_ms = (after if is_jump else before).calendar.offset_ms
         for each in self._readings(after, clock_ms):
             ahead_ms = offset_ms - each.clock_offset_ms
-            # A date that is behind later may have fallen behind in an outage since.
+            # A time that is found to be behind later on may have fallen behind in a later outage.
             is_behind = ahead_ms < -TOLERANCE_MS and each.offset_ms == offset_ms
             if ahead_ms > TOLERANCE_MS or is_behind:
                 return self._describe_error(ahead_ms, each.clock)

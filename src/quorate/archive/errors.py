@@ -9,15 +9,15 @@ from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 
 
 class DamageError(ArchiveError):
-    """An object is not what was written. Others may hold the same entries."""
+    """An object is not what was written. Other objects may hold the same entries."""
 
 
 class NoSuchPointInTimeError(ArchiveError):
-    """The archive does not have the moment; the text names the nearest ones."""
+    """The archive lacks the requested point in time; the message names the nearest ones."""
 
 
 class LaterReleaseError(ArchiveError):
-    """A later release has written an object, or one with another draft of its level."""
+    """An object was written by a later release, or by one with another draft of its level."""
 
     def __init__(self, location: str) -> None:
         super().__init__(
@@ -28,7 +28,7 @@ class LaterReleaseError(ArchiveError):
 
 @contextlib.contextmanager
 def reading(location: str) -> Iterator[None]:
-    """Replaces errors whose advice is meant for the operator of a data directory."""
+    """Converts storage errors, whose advice is about data directories, to archive errors."""
     try:
         yield
     except CorruptionError as error:

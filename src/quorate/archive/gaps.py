@@ -23,7 +23,7 @@ class Runs:
         self._lasts[begin:end] = [max([last, *self._lasts[begin:end]])]
 
     def reach(self, index: int) -> int:
-        """Returns up to where all indices after this one are in the set; itself if none is."""
+        """Returns the end of the unbroken run after `index`; `index` itself if there is none."""
         position = bisect_right(self._afters, index) - 1
         return index if position < 0 else max(index, self._lasts[position])
 
@@ -41,16 +41,16 @@ def runs_of(pieces: Iterable[Piece]) -> Runs:
 
 
 class Gap(NamedTuple):
-    """The moments from `first` to `last` cannot be restored; some before and after them can."""
+    """A range of indices that cannot be restored, between indices that can."""
 
     first: int
     last: int
 
 
 def find_gaps(archive: Archive, *, after: int, until: int) -> list[Gap]:
-    """Returns the gaps between a moment that was restorable and a snapshot.
+    """Returns the gaps between a restorable index and a later snapshot.
 
-    Where old objects were removed, the time before the first snapshot is no gap.
+    If old objects were removed, the range before the first snapshot does not count as a gap.
     """
     snapshots = [snapshot.last for snapshot in archive.snapshots() if snapshot.last <= until]
     runs = runs_of(archive.pieces_between(after + 1, until))

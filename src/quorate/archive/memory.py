@@ -3,9 +3,9 @@
 An empty folder may be a new archive, or a share that is not mounted. Only a node that has seen
 objects there can tell. So it remembers some of them, the *witnesses*, and looks for them again.
 
-Their return does not prove that the share is back: a node that begins anew may write them again,
-under their old names. So each node also leaves a *marker* with a random name, and chooses another
-name after a loss.
+Their return does not prove that the share is back: a node that starts the archive over may write
+them again, under their old names. So each node also leaves a *marker* with a random name, and
+chooses another name after a loss.
 """
 
 from collections.abc import Iterable
@@ -22,9 +22,9 @@ from quorate.storage.disk import Disk, read_file, replace_file
 
 FILE_NAME = "archived.json"
 MAX_GAPS = 16
-"""Of more gaps, the latest ones are remembered."""
+"""How many of the latest gaps are remembered."""
 _MIN_KEEP_MS = 86_400_000
-"""Another node may have the lowest `--archive-keep-days`."""
+"""The lowest `--archive-keep-days` that another node may be using."""
 
 
 class Witness(NamedTuple):
@@ -55,12 +55,12 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
     """One archive, as one node knows it.
 
     Attributes:
-        location: of the cluster's part.
-        witnesses: the object with which the latest moment begins, and the last piece.
-        marker: its name; empty until it is written.
-        reached: the latest moment that was restorable; gaps are known up to there.
-        gaps: those that were not acknowledged.
-        loss: the first one that was not acknowledged.
+        location: the location of the cluster's folder.
+        witnesses: the object from which a restore of the latest state begins, and the last piece.
+        marker: the name of this node's marker; empty until it is written.
+        reached: the latest index that was restorable; gaps are known up to there.
+        gaps: the gaps that were not acknowledged.
+        loss: the first loss that was not acknowledged.
     """
 
     location: str
@@ -100,7 +100,7 @@ def find_loss(archive: Archive, memory: ArchiveMemory, *, keep_ms: int | None) -
 def _missing_witnesses(
     archive: Archive, witnesses: Iterable[Witness], *, keep_ms: int | None
 ) -> tuple[Witness, ...]:
-    """Returns those that are gone, unless `--archive-keep-days` may have removed them."""
+    """Returns the missing witnesses, except any that `--archive-keep-days` may have removed."""
     missing = [witness for witness in witnesses if not archive.has(witness.name)]
     snapshots = archive.snapshots() if missing else []
     age_ms = min(keep_ms or _MIN_KEEP_MS, _MIN_KEEP_MS)

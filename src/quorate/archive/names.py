@@ -1,4 +1,4 @@
-"""The names of an archive's objects. A listing alone tells which moments can be restored.
+"""The names of an archive's objects. A listing alone shows which states can be restored.
 
     archive.json
     origins/5d41402abc4b2a76b9719d911017c592.json
@@ -7,7 +7,7 @@
     snapshots/0000000000120000-20261225T213522.123Z-e13fe0ff.snapshot
 
 A piece of the log is named by its last entry first, so that "all pieces after index N" is a range
-of names. The folders above it are the first digits of that index; none gets very many entries. The
+of names. The folders above it are the first digits of that index; this keeps each folder small. The
 last part of a name is the *writer*, the beginning of a node's data id. So two nodes never write one
 name.
 """
@@ -46,7 +46,7 @@ class Piece(NamedTuple):
 
 
 class ArchivedSnapshot(NamedTuple):
-    """A snapshot file of `size` bytes. Its last entry has the index `last` and this date."""
+    """A snapshot file of `size` bytes. Its last entry has index `last` and Unix time `date_ms`."""
 
     last: int
     date_ms: int
@@ -111,11 +111,11 @@ def folder_of(cluster_id: str) -> str:
 
 
 def format_date(date_ms: int) -> str:
-    """Formats a date as in `2026-12-25T21:35:22.123Z`."""
+    """Formats a Unix time as in `2026-12-25T21:35:22.123Z`."""
     date = _EPOCH + date_ms * _MILLISECOND
     return date.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def milliseconds_of(date: datetime) -> int:
-    """Returns the whole milliseconds since 1970 of a date with a time zone."""
+    """Returns the whole milliseconds since 1970 of a datetime with a time zone."""
     return (date - _EPOCH) // _MILLISECOND

@@ -1,10 +1,10 @@
-"""Writes the data directory of the only node of a new cluster, with the data of a replayed state.
+"""Writes a replayed state as the data directory of a new cluster with one node.
 
 The new cluster has no sessions. That is not enough: a session's id is the index of the entry that
-opened it, and the old cluster went on after the restored moment. If the new one went on from there
-too, it would give a client's old id to another client, and take the writes of one for repetitions
-of the other's. So its log begins at an index that no earlier cluster has reached: the date in
-microseconds. No cluster commits a million entries a second.
+opened it, and the old cluster continued past the restored index. If the new one continued from
+there too, it would give a client's old id to another client, and mistake the writes of one for
+retries of the other's. So its log begins at an index that no earlier cluster has reached: the Unix
+time in microseconds. No cluster commits a million entries a second.
 """
 
 from itertools import islice
@@ -23,7 +23,7 @@ from quorate.storage.users_file import save_users
 from quorate.storage.wal import WriteAheadLog
 
 _MIN_INDEX_JUMP = 10**9
-"""For a clock that is behind, and for a cluster that was itself restored a moment ago."""
+"""Covers a clock that is behind, and a cluster that was itself restored very recently."""
 _FIRST_TERM = 1
 _SECTIONS_PER_PART = 16
 
@@ -46,14 +46,14 @@ def write_new_cluster(
     date_ms: int,
     predecessors: tuple[Predecessor, ...] = (),
 ) -> int:
-    """Writes the directory, durably. After a crash no node starts on it.
+    """Writes the directory, durably. If a crash interrupts this, no node will start on it.
 
     Args:
         disk: the directory; it has passed `check_is_unused`.
-        replay: becomes the state of the new cluster.
-        cluster_id: its id.
+        replay: the state of the new cluster.
+        cluster_id: the new cluster's id.
         member: its only node.
-        date_ms: what this machine's clock shows.
+        date_ms: this machine's wall clock.
         predecessors: the clusters that the data comes from; their clients will follow.
 
     Returns:
@@ -65,7 +65,7 @@ def write_new_cluster(
     state = replay.state
     date_us = date_ms // 1000 * 1_000_000
     index = date_us
-    if index < replay.index + _MIN_INDEX_JUMP:  # the date still keeps two such restores apart
+    if index < replay.index + _MIN_INDEX_JUMP:  # the time still keeps two such restores apart
         index = replay.index + _MIN_INDEX_JUMP + date_us % _MIN_INDEX_JUMP
     state.begin_new_history(index=index, term=_FIRST_TERM)
     write_snapshot(disk, replay, Configuration(voters=(member,)))

@@ -26,14 +26,14 @@ class NodeData:
     """Reads the log, which it keeps in memory, and checks the snapshot.
 
     Attributes:
-        location: of the directory.
-        identity: of the directory.
-        damage: a text on each damaged file that other files make up for.
-        snapshot_index: of the last entry in the snapshot; 0 without one.
-        last_index: of the last entry of the log.
+        location: the location of the directory.
+        identity: the identity of the directory.
+        damage: a message for each damaged file that other files make up for.
+        snapshot_index: the index of the last entry in the snapshot; 0 without one.
+        last_index: the index of the last entry of the log.
 
     Raises:
-        DamageError: the directory holds no whole state.
+        DamageError: the directory holds no complete state.
         StorageError: it cannot be read.
     """
 
@@ -71,7 +71,7 @@ class NodeData:
 
     @property
     def committed_index(self) -> int:
-        """Up to where the log is certainly committed. An only voter commits what it has stored."""
+        """The last index known to be committed. A sole voter commits what it has stored."""
         later = [entry for entry in self._entries if entry.index > self.snapshot_index]
         configurations = [self._snapshot.configuration, *(entry.configuration for entry in later)]
         voters = {voter.id for each in configurations if each is not None for voter in each.voters}
@@ -87,10 +87,10 @@ class NodeData:
         return commands[place.position - 1] if place.position <= len(commands) else None
 
     def locate(self, point: PointInTime, *, clock_ms: int) -> tuple[PointInTime, tuple[str, ...]]:
-        """Returns the moment to `replay` for one that an operator gave, and remarks on it.
+        """Resolves an operator's point in time to the one to `replay`, with remarks on it.
 
         Raises:
-            NoSuchPointInTimeError: it is a date that does not stand for one state.
+            NoSuchPointInTimeError: it is a time that does not identify exactly one state.
         """
         if point.date_ms is None:
             return point, ()
@@ -114,10 +114,10 @@ class NodeData:
         return snapshot_name(LogStart(self._snapshot.index, self._snapshot.term))
 
     def replay(self, point: PointInTime = LATEST, interceptor: Interceptor | None = None) -> Replay:
-        """Returns the state at a moment.
+        """Returns the state at a point in time.
 
         Raises:
-            NoSuchPointInTimeError: the moment is before the snapshot or after the log.
+            NoSuchPointInTimeError: the point is before the snapshot or after the log.
             ApplyError: a command has failed.
             ArchiveError: the snapshot cannot be read.
         """
@@ -142,7 +142,7 @@ class NodeData:
         return replay
 
     def _begin(self, point: PointInTime) -> Replay:
-        """Returns the latest state in the directory that is not after the moment."""
+        """Returns the latest state in the directory that is not after `point`."""
         first = Position(self.snapshot_index)
         if self.snapshot_index == 0:
             return Replay()

@@ -15,37 +15,37 @@ from quorate.storage.disk import Readable
 
 
 class ArchiveError(Exception):
-    """An archive cannot be read or written; the text names the place, and says what to do."""
+    """An archive cannot be read or written; the message names the place, and says what to do."""
 
 
 class StoredObject(NamedTuple):
-    """The whole name of an object, and its size in bytes."""
+    """The full name of an object, and its size in bytes."""
 
     name: str
     size: int
 
 
 class ObjectStore(Protocol):
-    """Named objects, each written at once."""
+    """Named objects, each written atomically."""
 
     def location(self, name: str) -> str:
-        """The object's name in messages to an operator; that of the store for an empty name."""
+        """The object's name in messages to an operator; the store's name if `name` is empty."""
         ...
 
     def folders(self) -> list[str]:
-        """The first parts of all names that have several, sorted."""
+        """Returns the top-level folders, sorted."""
         ...
 
     def objects(self, folder: str, *, after: str = "") -> Iterator[StoredObject]:
         """The objects at any depth below a folder such as `one/two/`, sorted by name.
 
-        Only whole names that are greater than `after` are returned, and the work does not grow
-        with the number of the others. A folder that does not exist is empty.
+        Only objects whose full name sorts after `after` are returned, and skipping the others costs
+        nothing. A folder that does not exist is empty.
         """
         ...
 
     def put(self, name: str, content: Readable) -> None:
-        """Writes an object of any size with little memory. It replaces one of this name."""
+        """Writes an object of any size with little memory. Replaces any object of that name."""
         ...
 
     def read(self, name: str) -> bytes | None:

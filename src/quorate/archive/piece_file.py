@@ -17,15 +17,15 @@ from quorate.storage.readables import ReadableBytes
 
 FORMAT_VERSION = 1
 MAX_PIECE_ENTRIES = 10_000
-"""Readers rely on it: names sort by the last entry, and this bounds the search for a first one."""
+"""Bounds the search for the piece that holds an entry, since names sort by the last entry."""
 
 
 class PieceContents(NamedTuple):
     """Consecutive committed entries.
 
     Attributes:
-        entries: at least one.
-        clock_offsets: of the writer; they date the entries of level 1.
+        entries: at least one entry.
+        clock_offsets: the writer's offsets, which give entries of level 1 their Unix time.
     """
 
     entries: tuple[Entry, ...]

@@ -1,4 +1,4 @@
-"""Finds one moment in an archive: exactly that one, or an error that names the nearest ones."""
+"""Restores exactly the requested point in time, or raises an error that names the nearest ones."""
 
 from dataclasses import dataclass
 
@@ -11,7 +11,7 @@ from quorate.archive.replay import Position, Replay
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PointInTime:
-    """The state after the entry with an index, or the state at a date."""
+    """The state after the entry with an index, or the state at a Unix time."""
 
     index: int | None = None
     date_ms: int | None = None
@@ -34,13 +34,13 @@ LATEST = PointInTime()
 def replay_to_point_in_time(
     reader: ArchiveReader, point: PointInTime, *, clock_ms: int | None = None
 ) -> Replay:
-    """Returns the state at a moment. `reader.damage` names damage that it has gone around.
+    """Returns the state at a point in time. `reader.damage` lists the damage that was bypassed.
 
-    `clock_ms`, this machine's clock, helps to tell whether the dates in the archive were right.
+    `clock_ms`, this machine's clock, helps to tell whether the times in the archive were right.
 
     Raises:
-        NoSuchPointInTimeError: the moment is outside the archive, in a gap, or behind damage; or it
-            is a date that does not stand for one state.
+        NoSuchPointInTimeError: the point is outside the archive, in a gap, or after damage; or it
+            is a time that does not identify exactly one state.
         ArchiveError: the archive cannot be read.
     """
     if point.date_ms is None:
@@ -69,14 +69,15 @@ def _replay(reader: ArchiveReader, point: PointInTime) -> Replay:
             break
         earlier = earlier[:-1]
     is_reached = reader.play(replay, stretch, until=needed or until, until_ms=point.date_ms)
-    # Without a later entry, the archive cannot tell that nothing has happened until a date.
+    # Without a later entry, the archive cannot prove that nothing happened up to the requested
+    # time.
     if replay.index == 0 or not (is_reached or replay.date_ms == point.date_ms):
         raise _refusal(reader, point, replay.position, following, last)
     return replay
 
 
 def advice_on_unix_time(index: int) -> str:
-    """Returns the end of the error for a number that is no index, if it may be meant as a time."""
+    """Returns advice to append to an error if the index looks like a time; else nothing."""
     match len(str(index)):
         case 8 | 12 | 14 if str(index).startswith("20"):
             return ". A number is an index; write a time as in '2026-12-25 14:03:07'"

@@ -1,4 +1,4 @@
-"""Replays parts of an archive, and goes around damage where other objects hold the same."""
+"""Replays parts of an archive, bypassing damaged objects if others hold the same entries."""
 
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
@@ -16,15 +16,15 @@ ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | Damag
 """Like `map`; it may read ahead in threads."""
 
 _SPARE_PIECES = 100
-"""Listed beyond those that are needed: one of them may hold the entries of a damaged one too."""
+"""How many extra pieces are listed, in case one of them can stand in for a damaged piece."""
 
 
 class Stretch(NamedTuple):
     """The log after some index.
 
     Attributes:
-        pieces: ordered by their first entries.
-        reach: up to where they have no gap, by their names.
+        pieces: the pieces, sorted by first entry.
+        reach: the index up to which their names show no gap.
         last: the latest entry in them; 0 if there are none.
     """
 
@@ -43,13 +43,13 @@ class ArchiveReader:
     """Reads one archive. Its methods raise `ArchiveError` for everything but damage.
 
     Args:
-        archive: see below.
-        read_all: reads pieces.
+        archive: the archive to read.
+        read_all: applies the function that reads a piece to many pieces.
 
     Attributes:
-        archive: to be read.
-        damage: a text on each damaged object that was met.
-        on_progress: is called with a short text on what is being read.
+        archive: the archive being read.
+        damage: a message for each damaged object that was found.
+        on_progress: called with a short description of what is being read.
     """
 
     def __init__(self, archive: Archive, *, read_all: ReadAll = _one_by_one) -> None:
@@ -59,7 +59,7 @@ class ArchiveReader:
         self.on_progress: Callable[[str], None] = lambda _text: None
 
     def stretch(self, *, after: int, until: int | None) -> Stretch:
-        """Lists the log after an index, at least up to another one; None for all of it."""
+        """Lists the pieces after `after`, at least up to `until`; to the end if that is None."""
         runs, pieces, spares = Runs(), [], 0
         for piece in self.archive.pieces(ending_from=after + 1):
             spares += until is not None and runs.reach(after) >= until
@@ -87,13 +87,13 @@ class ArchiveReader:
     def play(
         self, replay: Replay, stretch: Stretch, *, until: int | None, until_ms: int | None = None
     ) -> bool:
-        """Applies entries until one is too late or the next one is missing.
+        """Applies entries until a limit is reached or the next one is missing.
 
         Args:
-            replay: is changed.
-            stretch: the log after it.
+            replay: the state to apply them to.
+            stretch: the log after that state.
             until: the index of the last entry to apply.
-            until_ms: no entry with a later date is applied.
+            until_ms: the latest Unix time of an entry to apply.
 
         Returns:
             Whether one of these two limits was reached.
@@ -113,7 +113,7 @@ class ArchiveReader:
         return replay.index == until
 
     def read_intact(self, pieces: Iterable[Piece]) -> Generator[PieceContents, None, None]:
-        """Yields the contents of those pieces that are not damaged."""
+        """Yields the contents of the pieces that are not damaged."""
         with closing(self._read_all(self._read, pieces)) as all_contents:
             yield from (each for each in all_contents if not isinstance(each, DamageError))
 
@@ -128,7 +128,7 @@ class ArchiveReader:
             return error
 
     def _agrees(self, piece: Piece, contents: PieceContents, earlier: PieceContents | None) -> bool:
-        """Whether a piece equals one that begins no later, where both have entries."""
+        """Whether a piece agrees with an earlier one on the entries that both hold."""
         shared = (
             () if earlier is None else earlier.entries[piece.first - earlier.entries[0].index :]
         )

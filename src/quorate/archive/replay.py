@@ -23,7 +23,7 @@ from quorate.wire.announcement import LEVELS
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """An entry's index, and its date if that is known."""
+    """An entry's index, and its Unix time if that is known."""
 
     index: int
     date_ms: int | None = None
@@ -34,14 +34,14 @@ class Position:
 
 
 class Replay:
-    """What every node held at one index; at first, that of a new cluster.
+    """The state that every node held at one index; at first, that of a new cluster.
 
     Attributes:
-        state: with the sessions.
-        machine: the data in it.
-        sessions: those in it.
-        date_ms: of the last entry; None if that is not known.
-        remarks: on how far it is the state at the date that was asked for; see `Found`.
+        state: the replicated state, including the sessions.
+        machine: the key/value data of that state.
+        sessions: the sessions of that state.
+        date_ms: the Unix time of the last entry; None if that is not known.
+        remarks: warnings and notes on how well it matches the requested time; see `Found`.
     """
 
     def __init__(self) -> None:
@@ -63,8 +63,8 @@ class Replay:
 
         Args:
             file: the snapshot.
-            location: see above.
-            date_ms: of its last entry, for level 1.
+            location: its name in errors.
+            date_ms: the Unix time of its last entry, for level 1.
 
         Raises:
             DamageError: it is not what was written.
@@ -81,7 +81,7 @@ class Replay:
 
     @property
     def index(self) -> int:
-        """Of the last entry."""
+        """The index of the last applied entry."""
         return self.state.last_applied
 
     @property
@@ -95,7 +95,7 @@ class Replay:
         return sum(keys for keys, _, _ in databases)
 
     def date_of(self, entry: Entry, clock_offsets: ClockOffsets) -> int:
-        """Returns the date of the next entry; `clock_offsets` are those of its piece."""
+        """Returns the Unix time of the next entry; `clock_offsets` are those of its piece."""
         date_ms = self.state.date_of(entry)
         if date_ms is not None:
             return date_ms
@@ -105,7 +105,7 @@ class Replay:
         return max(self.date_ms or 0, entry.time_ms + nearest_offset_ms(clock_offsets, entry.term))
 
     def apply(self, entry: Entry, date_ms: int | None, location: str) -> None:
-        """Applies the next entry, which has this date and comes from `location`.
+        """Applies the next entry, which has this Unix time and comes from `location`.
 
         Raises:
             DamageError: it belongs to another history. Nothing was changed.

@@ -12,11 +12,11 @@ _REMOVED_AT_A_TIME = 1000
 
 
 def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
-    """Removes the objects that no moment of the last `keep_ms` needs.
+    """Removes the objects that are not needed to restore any point in the last `keep_ms`.
 
-    That time counts back from the newest snapshot, and has to have passed both by the date and in
-    cluster time: a date that jumps ahead must not empty the archive. Snapshots go first: then an
-    interruption leaves no gap between two moments that can be restored.
+    That time counts back from the newest snapshot, and has to have passed in both Unix time and
+    cluster time: a clock that jumps ahead must not empty the archive. Snapshots are removed first,
+    so an interruption leaves no gap between restorable points.
 
     Returns:
         The snapshot with which the archive begins now, if anything was removed.

@@ -1,15 +1,15 @@
 """Makes a new cluster from a node's data directory, without commands that cannot be applied.
 
 A skipped command is answered with an error, and the machine never sees it. Its session keeps that
-reply like any other, so its number is used, and a repetition does not run.
+reply like any other, so its number is used, and a retry does not run.
 
 No log has to record that, because the new cluster begins with a snapshot of the result:
 
 1. `make_new_cluster` gives the directory a new identity, and appends the founding entry. After a
    crash, a node fails at the same command as before, and the recovery can be repeated.
-2. The snapshot ends with the index of that entry, but with a later term. So from the moment at
-   which it has its name, it replaces the whole log (`storage.restart`, rule 1), and no node of the
-   new cluster is ever sent a skipped command.
+2. The snapshot ends with the index of that entry, but with a later term. So as soon as it has its
+   final name, it replaces the whole log (`storage.restart`, rule 1), and no node of the new cluster
+   is ever sent a skipped command.
 """
 
 from collections.abc import Callable, Collection

@@ -1,4 +1,4 @@
-"""Reads an archive through: replays all of its log, and compares the state with each snapshot."""
+"""Verifies an archive: replays its whole log, and compares the state with each snapshot."""
 
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -11,7 +11,7 @@ from quorate.archive.replay import Position, Replay
 
 
 class Span(NamedTuple):
-    """Every moment from `first` to `last` can be restored."""
+    """Every point in time from `first` to `last` can be restored."""
 
     first: Position
     last: Position
@@ -22,10 +22,10 @@ class Findings:
     """What an archive holds. `ArchiveReader.damage` has the damaged objects.
 
     Attributes:
-        spans: in order; there is a gap between two of them.
+        spans: the restorable ranges in order, separated by gaps.
         end: the state at the end of the last span.
-        last_index: of the latest entry in any object. If that is after the last span, a gap ends
-            the archive.
+        last_index: the index of the latest entry in any object. If that is after the last span, the
+            archive ends with a gap.
     """
 
     spans: list[Span] = field(default_factory=list)
@@ -34,7 +34,7 @@ class Findings:
 
     @property
     def gaps(self) -> list[tuple[int, int]]:
-        """The first and the last index of each run of moments that cannot be restored."""
+        """The first and the last index of each range that cannot be restored."""
         ends = [span.last.index for span in self.spans]
         beginnings = [*(span.first.index for span in self.spans[1:]), self.last_index + 1]
         pairs = zip(ends, beginnings, strict=False)
@@ -42,7 +42,7 @@ class Findings:
 
 
 def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -> Findings:
-    """Reads all that is needed for the moments from `since` on; by default, for all moments.
+    """Reads everything needed to restore any point from `since` on; by default, any point.
 
     Raises:
         ArchiveError: the archive cannot be read.
@@ -101,7 +101,7 @@ def _verify_snapshot(reader: ArchiveReader, findings: Findings, snapshot: Archiv
     if replayed.index == loaded.index and replayed.state.digest() != loaded.state.digest():
         location = reader.archive.location_of(snapshot)
         reader.note_damage(f"{location} differs from the state that the log before it gives")
-    findings.end = loaded  # later moments are restored from it
+    findings.end = loaded  # later points are restored from it
     findings.spans[-1] = findings.spans[-1]._replace(last=loaded.position)
 
 

@@ -13,8 +13,10 @@ from quorate.archive.gaps import Runs, runs_of
 from quorate.archive.names import ArchivedSnapshot, Piece
 
 MAX_PIECES_PER_SNAPSHOT = 10_000
-"""After this many pieces the archive gets a snapshot, however small they are: each is a request
-when a moment is restored, and a starting node lists them."""
+"""After this many pieces the archive gets a snapshot, however small the pieces are.
+
+Each piece costs a request during a restore, and a starting node lists them all.
+"""
 
 
 class Listing(NamedTuple):
@@ -22,9 +24,9 @@ class Listing(NamedTuple):
 
     Attributes:
         is_whole: whether it replaces all that was known.
-        floor: of a whole listing: the entries up to this index were removed, or never needed.
-        snapshot: the newest one.
-        pieces: those from some index on.
+        floor: in a whole listing, the index up to which entries were removed, or never needed.
+        snapshot: the newest snapshot.
+        pieces: the pieces from some index on.
     """
 
     is_whole: bool
@@ -40,11 +42,11 @@ class Bookmark(NamedTuple):
     snapshot: ArchivedSnapshot | None
     piece: Piece | None
     first_piece: Piece | None
-    """Without a snapshot, every moment needs the piece with entry 1."""
+    """Without a snapshot, every restore needs the piece with entry 1."""
     restorable_index: int
 
     def with_written(self, piece: Piece) -> "Bookmark":
-        """Takes in a piece of this node, so that the loss of a new archive is noticed too."""
+        """Adds a piece that this node wrote, so that the loss of a new archive is noticed too."""
         first_piece = self.first_piece or (piece if piece.first == 1 else None)
         return self._replace(piece=self.piece or piece, first_piece=first_piece)
 
@@ -52,12 +54,12 @@ class Bookmark(NamedTuple):
 def list_end(
     archive: Archive, bookmark: Bookmark | None, *, log_start: int, is_thorough: bool = False
 ) -> Listing:
-    """Lists what is new since a bookmark; all that a node needs if objects have disappeared.
+    """Lists what is new since a bookmark, or everything a node needs if objects have disappeared.
 
     Args:
-        archive: it may be slow.
-        bookmark: None for a first listing.
-        log_start: the node's log begins after this index.
+        archive: the archive; listing it may be slow.
+        bookmark: the result of `ArchiveView.bookmark`; None for a first listing.
+        log_start: the index after which the node's log begins.
         is_thorough: whether to check all pieces after the snapshot, and not only the last one.
     """
     if bookmark is not None and (
@@ -94,8 +96,8 @@ class ArchiveView:
     """The end of an archive, from listings and from the node's own writes.
 
     Attributes:
-        snapshot: the newest one.
-        last_piece: the one with the latest entry.
+        snapshot: the newest snapshot.
+        last_piece: the piece with the latest entry.
     """
 
     def __init__(self, *, floor: int = 0) -> None:
@@ -108,7 +110,7 @@ class ArchiveView:
         self._bytes_since_snapshot = 0
 
     def with_listing(self, listing: Listing) -> "ArchiveView":
-        """Takes in a listing; returns this view, or a new one in its place."""
+        """Applies a listing; returns this view, or a new one in its place."""
         view = ArchiveView(floor=listing.floor) if listing.is_whole else self
         if listing.snapshot is not None:
             view.add_snapshot(listing.snapshot)
@@ -141,12 +143,12 @@ class ArchiveView:
         return Bookmark(ending_from, self.snapshot, last, self._first_piece, self.restorable_index)
 
     def logged_index(self, *, log_start: int) -> int:
-        """Returns up to where the archive has what it needs of a log that begins after an index."""
+        """Returns the index up to which a log that begins after `log_start` is archived."""
         return self._runs.reach(max(log_start, self._floor))
 
     @property
     def restorable_index(self) -> int:
-        """The latest moment that can be restored; 0 if there is none."""
+        """The latest index that can be restored; 0 if there is none."""
         return self._runs.reach(self._snapshot_index)
 
     @property
@@ -174,12 +176,14 @@ class ArchiveView:
         return self.pieces_since_snapshot >= MAX_PIECES_PER_SNAPSHOT
 
     def takes_snapshot(self, *, index: int, size: int, log_start: int) -> bool:
-        """Whether to add the node's snapshot. Snapshots get no more room than the log, if possible.
+        """Whether to archive the node's snapshot.
+
+        Where possible, snapshots get no more space in the archive than the log.
 
         Args:
-            index: of its last entry.
-            size: its bytes.
-            log_start: the node's log begins after this index.
+            index: the index of its last entry.
+            size: its size in bytes.
+            log_start: the index after which the node's log begins.
         """
         return index > self._snapshot_index and (
             self.is_broken(log_start=log_start)

@@ -1,11 +1,11 @@
 """The operations in one log entry, and their results, as bytes.
 
-A *batch* of operations is the data of an entry. The server that received the operations from its
+A *batch* of operations is the data of an entry. The node that received the operations from its
 clients encodes it once; the leader, the logs and the followers copy the bytes.
 
 Surplus elements of an operation are refused, not skipped. Skipping nested ones is recursive, and
-how deep that can go depends on the call stack, but every server must be able to decode an entry
-that the leader accepted.
+the possible depth depends on the call stack, but every node must be able to decode an entry that
+the leader accepted.
 """
 
 import enum
@@ -22,12 +22,13 @@ class Submission(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 
     Attributes:
         session: the session's id.
-        acked: the owner needs no reply up to this number: it has received it or timed out. No
-            write up to this number is executed from now on.
+        acked: the number up to which the owner needs no more replies, because it has received them
+            or timed out. No write up to this number is executed from now on.
         first_seq: the sequence number of `commands[0]`; 1 or more.
-        commands: encoded for the state machine.
+        commands: the commands, encoded for the state machine.
         owner: the owner of the session, as in `OpenSession`. For any other owner the session does
-            not exist, so a client cannot use that of a node or another user by guessing its id.
+            not exist, so a client cannot use the session of a node or of another user by guessing
+            its id.
     """
 
     session: int

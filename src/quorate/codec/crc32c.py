@@ -1,8 +1,8 @@
-"""CRC32C, the checksum of all files and of all frames between servers.
+"""CRC32C, the checksum of all files and of all frames between nodes.
 
 google-crc32c computes it in C. Where it has no wheel (Alpine, musl) it falls back to a loop over
-the bytes, which is so slow for a large value that a server loses its leadership meanwhile. The
-Python code here takes a small fraction of that time.
+the bytes, which is so slow for a large value that a node loses its leadership meanwhile. The Python
+code here takes a small fraction of that time.
 
 A message is a polynomial over GF(2), and its checksum the remainder of dividing it by the
 polynomial of CRC32C. Dividing that way,
@@ -37,7 +37,7 @@ _TABLE = tuple(map(_table_entry, range(256)))
 
 
 def extend_in_python(checksum: int, data: bytes) -> int:
-    """The checksum of a message followed by `data`, from that of the message."""
+    """The checksum of a message followed by `data`, given the message's checksum."""
     register = checksum ^ 0xFFFFFFFF
     bits = 8 * len(data)
     if bits >= _FOLDED + _STEP:
@@ -73,4 +73,4 @@ IS_NATIVE = google_crc32c.implementation == "c"
 value: Callable[[bytes], int] = google_crc32c.value if IS_NATIVE else value_in_python
 """The checksum of a message."""
 extend: Callable[[int, bytes], int] = google_crc32c.extend if IS_NATIVE else extend_in_python
-"""The checksum of a message followed by more data, from that of the message."""
+"""The checksum of a message followed by more data, given the message's checksum."""

@@ -3,9 +3,11 @@
 import msgspec
 
 DECODER_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-"""What msgspec raises for bytes that it cannot decode. The last two are for text that is not UTF-8,
-and for deep nesting."""
+"""What msgspec raises for bytes that it cannot decode.
+
+The last two are for text that is not UTF-8, and for deep nesting.
+"""
 
 
 class DecodeError(ValueError):
-    """The bytes are not a well-formed value of the expected kind; the text says why."""
+    """The bytes are not a well-formed value of the expected kind; the message says why."""

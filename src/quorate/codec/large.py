@@ -1,4 +1,4 @@
-"""Encodes what holds a large entry around the entry's data, so that the data is not copied.
+"""Encodes a message or record that holds a large entry, without copying the entry's data.
 
 A copy of 64 MiB blocks the event loop for up to 0.1 s, and each entry goes to the log and to every
 follower.
@@ -18,7 +18,7 @@ Parts = tuple[bytes, bytes, bytes]
 """An encoding: what comes before the data, the data itself, and what follows it."""
 
 UNCOPIED_BYTES = 64 * 1024
-"""Data of at least this size is not copied. From here on MessagePack has a length of four bytes."""
+"""Data of at least this size is not copied. MessagePack gives it a four-byte length."""
 _MARK = b"here is the data"
 _ENCODED_MARK = b"\xc4\x10" + _MARK
 """MessagePack for up to 255 bytes: the length in one byte, and the bytes."""
@@ -32,7 +32,7 @@ def has_large_entry(entries: tuple[Entry, ...]) -> bool:
 
 
 def is_large_message(message: AppendEntries | Forward) -> bool:
-    """Whether a message is one for `encode_message_parts`."""
+    """Whether a message should be encoded with `encode_message_parts`."""
     if isinstance(message, AppendEntries):
         return has_large_entry(message.entries)
     return len(message.data) >= UNCOPIED_BYTES
@@ -68,7 +68,7 @@ def _marked(entry: Entry) -> tuple[Entry]:
 
 
 def _split(encode: Callable[[StructT], bytes], marked: StructT, data: bytes) -> Parts:
-    """Encodes with a mark in place of the data, of which the data's header takes the place."""
+    """Encodes `marked`, and replaces the placeholder in it with the header for `data`."""
     head, mark, tail = encode(marked).partition(_ENCODED_MARK)
     assert mark
     return head + b"\xc6" + len(data).to_bytes(4), data, tail

@@ -13,11 +13,11 @@ class SegmentHeader(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=Fals
 
     Attributes:
         format_version: the version of the log's format.
-        term: the current term when the segment was begun.
+        term: the current term when the segment was created.
         voted_for: the vote in that term.
         start: the entry after which the log began.
-        last_index: of the log's last entry, or of `start` if it was empty. Shows whether removed
-            segments held an entry that is still needed.
+        last_index: the index of the log's last entry, or of `start` if it was empty. Shows whether
+            removed segments held an entry that is still needed.
     """
 
     format_version: int
@@ -40,8 +40,8 @@ class StartRecord(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
     Attributes:
         start: the entry after which the log begins from now on.
-        last_index: of the log's last entry after the move; that of `start` if no entry stayed. It
-            is stored because the entries that determine it may be in removed segments.
+        last_index: the index of the log's last entry after the move; that of `start` if no entry
+            stayed. It is stored because the entries that determine it may be in removed segments.
         write: the rest of the write.
     """
 

@@ -2,7 +2,7 @@
 
 The operator chooses a cluster's id, and may use it twice. The *identity* is a hash of the random
 ids of the data directories that founded the cluster. So the founders compute it without a leader,
-and no other founding has it. `node.cluster.founding` tells how a node gets its origin.
+and no other founding has it. `node.cluster.founding` describes how a node gets its origin.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ from quorate.protocol.replies import Reply
 from quorate.raft.configuration import MAX_MEMBERS, NodeId
 
 MAX_PREDECESSORS = 8
-"""Older ones are forgotten."""
+"""How many predecessors are remembered; older ones are dropped."""
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -36,7 +36,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     predecessors: Annotated[tuple[Predecessor, ...], msgspec.Meta(max_length=MAX_PREDECESSORS)] = ()
 
     def lineage(self, cluster_id: str) -> tuple[Predecessor, ...]:
-        """Returns the predecessors of a cluster that is made from this one, which has this id."""
+        """Returns the predecessors for a cluster made from this one, whose id is `cluster_id`."""
         return (Predecessor(cluster_id, self.identity), *self.predecessors)[:MAX_PREDECESSORS]
 
 
@@ -50,14 +50,14 @@ def new_origin(
 
     Args:
         founders: the data id of each node that founds it.
-        predecessors: the `lineage` of the cluster with the data of which it begins.
+        predecessors: the `lineage` of the cluster whose data it starts with.
     """
     ordered = dict(sorted(founders.items()))
     return Origin(identity=identity_from(ordered), founders=ordered, predecessors=predecessors)
 
 
 def identity_from(facts: object) -> str:
-    """Returns the identity for values that no other cluster has. The result never changes."""
+    """Hashes values that are unique to a cluster into its identity. The hash must never change."""
     return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()[:32]
 
 

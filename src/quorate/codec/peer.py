@@ -1,8 +1,8 @@
-"""The messages between servers, as bytes.
+"""The messages between nodes, as bytes.
 
 The encoding is MessagePack, by msgspec: a message is an array that begins with the number of its
-type. The data of entries are copied as they are, so a batch is only encoded when it is proposed,
-not again for the log or for a follower.
+type. The data of an entry is copied as it is, so a batch is only encoded when it is proposed, not
+again for the log or for a follower.
 """
 
 import msgspec
@@ -29,7 +29,7 @@ def decode_message(data: bytes | memoryview) -> PeerMessage:
     """Decodes a message and checks what Raft relies on.
 
     Raises:
-        DecodeError: the bytes are not a message that a server could have sent.
+        DecodeError: the bytes are not a message that a node could have sent.
     """
     try:
         message = _decoder.decode(data)
@@ -82,7 +82,7 @@ def _has_voters(configuration: Configuration | None) -> bool:
 
 
 def _check_chunk(request: InstallSnapshot) -> None:
-    """Checks that the piece lies within the snapshot, and that the leader can have the snapshot."""
+    """Checks that the chunk lies within the snapshot, and that the leader can have the snapshot."""
     snapshot = request.snapshot
     end = request.offset + len(request.data)
     if not 0 <= request.offset < end <= request.size:

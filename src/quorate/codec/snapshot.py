@@ -21,8 +21,8 @@ class SnapshotEnd(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False)
 
     Attributes:
         sections: the number of sections.
-        checksum: CRC32C of all records before this one. It shows whether all sections belong to one
-            snapshot: pieces of the snapshots of two servers could be valid one by one.
+        checksum: CRC32C of all records before this one. It proves that all sections belong to one
+            snapshot: chunks from two nodes' snapshots could each be valid alone.
     """
 
     sections: int

@@ -1,23 +1,25 @@
-"""Cluster time on one server: the leader stamps entries with it, and every follower could go on.
+"""Cluster time on one server: the leader stamps entries with it, and followers keep track of it.
 
 It is counted in milliseconds by monotonic clocks, so no wall clock can move it. A leader's messages
-carry it. A follower counts on from the latest one that came in time, and tells a candidate in its
-vote. So cluster time goes on while leaders change, and no server compares its clock with another's.
+carry it. A follower extrapolates from the latest message that arrived promptly, and reports the
+result to a candidate with its vote. Cluster time therefore keeps running across elections, and no
+server compares its clock with another's.
 
-After a longer silence there was no leader for a while. Cluster time then goes on from where it was,
-as if the silence had not been. The leader after it tells the date in its first entry, to make up
-for that. So the time from before the silence must not be combined with a log that has this entry,
-nor the time from after it with a log that lacks it: a server knows for which logs its time counts.
+If no leader is heard for `MAX_SILENCE_US`, cluster time pauses: it later resumes where it stopped.
+To make up for the pause, the next leader records the Unix time in its first entry. A cluster time
+from before the pause is wrong for a log that has this entry, and one from after the pause is wrong
+for a log that lacks it. So each server tracks the range of last log terms for which its time is
+valid.
 """
 
 MAX_SILENCE_US = 10_000_000
-"""If no leader was heard for longer, cluster time has stood still."""
+"""Cluster time pauses if no leader is heard for longer than this."""
 
 
 MAX_DELAY_US = 100_000
-"""A message that seems to have been under way for longer does not tell the present time."""
+"""The time in a message that appears to be older than this is ignored."""
 CONSTANT_FOR_US = 1_000_000
-"""Unless all messages seem to be delayed by as much for this time: then the time has changed."""
+"""If all messages appear equally delayed for this long, their time is accepted after all."""
 
 
 class ClusterClock:
@@ -33,22 +35,22 @@ class ClusterClock:
         self._delayed_since = 0
 
     def set(self, time_ms: int, now: int, *, term: int) -> None:
-        """Takes in the present cluster time, as the leader of a term has it."""
+        """Sets cluster time to the value that the leader of `term` has now."""
         self._time_ms = time_ms
         self._first_term = self._last_term = term
         self._at = self._heard_at = now
         self._delay_us = 0
 
     def heard(self, time_ms: int, now: int, *, term: int) -> None:
-        """Takes in the time when the leader of a term has sent a message.
+        """Handles the cluster time at which the leader of `term` sent a message.
 
-        That may be long ago: a connection outlives a failure of the network, and then delivers what
-        was sent before.
+        The message may be old: a connection can survive a network failure, and then delivers what
+        was sent before the failure.
         """
         first_term = term
         delay_us = 0 if self._at is None else (self._extrapolate(now) - time_ms) * 1000
         if self._at is not None and abs(delay_us) <= MAX_DELAY_US:
-            first_term = self._first_term  # time has gone on through all terms since
+            first_term = self._first_term  # time has not paused since that term
         elif delay_us > 0:
             if abs(delay_us - self._delay_us) > MAX_DELAY_US:
                 self._delay_us, self._delayed_since = delay_us, now
@@ -59,20 +61,20 @@ class ClusterClock:
         self._first_term = first_term
 
     def read(self, time_ms: int, now: int, *, term: int) -> None:
-        """Takes in the time of the leader's answer to a read: the present time is not before it."""
+        """Handles the time in the leader's answer to a read, a lower bound for the current time."""
         if self._at is None or time_ms > self._extrapolate(now):
             self.set(time_ms, now, term=term)
 
     def forget(self) -> None:
-        """Takes in that this process has stood still, or its clock has jumped."""
+        """Discards the time, because this process was paused or its clock has jumped."""
         self._at = None
 
     def time_ms(self, now: int, *, last_log_term: int) -> int:
-        """Returns the present cluster time; 0 if it is not known or has stood still.
+        """Returns the current cluster time; 0 if it is not known or has paused.
 
         Args:
-            now: the present time.
-            last_log_term: of the log on which the next leader goes on.
+            now: the current time.
+            last_log_term: the last term in the log of the next leader.
         """
         if self._at is None or now - self._heard_at > MAX_SILENCE_US:
             return 0

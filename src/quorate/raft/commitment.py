@@ -1,4 +1,4 @@
-"""When an entry is committed (Raft §5.3, §5.4.2). This rule and nothing else."""
+"""The rule that decides when an entry is committed (Raft §5.3, §5.4.2)."""
 
 from collections.abc import Callable
 
@@ -14,7 +14,7 @@ def advanced_commit_index(
     configuration: Configuration,
     match_index_of: Callable[[NodeId], int],
 ) -> int:
-    """The leader's new commit index.
+    """Returns the leader's new commit index.
 
     "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     log[N].term == currentTerm: set commitIndex = N" (Figure 2). Entries of earlier terms are
@@ -22,15 +22,15 @@ def advanced_commit_index(
     Figure 8).
 
     Args:
-        commit_index: the present commit index.
+        commit_index: the current commit index.
         current_term: the leader's term.
         log: the leader's log.
         configuration: the servers whose majority counts.
-        match_index_of: the index up to which a server's log is known to be durable and equal to
-            the leader's; for the leader itself, up to which its own log is durable.
+        match_index_of: the index up to which a server's log is known to be durable and equal to the
+            leader's; for the leader itself, the index up to which its own log is durable.
 
     Returns:
-        The new commit index, never less than the present one.
+        The new commit index, never less than the current one.
     """
     on_majority = configuration.majority_value(match_index_of)
     if on_majority > commit_index and log.term_at(on_majority) == current_term:

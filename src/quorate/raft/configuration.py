@@ -1,9 +1,8 @@
 """The members of the cluster, and what a majority of them is.
 
 A configuration is a value: it is replaced, never changed in place. Consecutive configurations in
-the log differ by one voter at most (dissertation §4.1), so that a majority of the one and a
-majority of the other always have a common server. Every method here that makes a new configuration
-keeps to that.
+the log differ by one voter at most (dissertation §4.1), so any two of their majorities overlap.
+Every method here that returns a new configuration follows this rule.
 """
 
 import enum
@@ -16,14 +15,16 @@ import msgspec
 NodeId = NewType("NodeId", int)
 """The number of a server, 1 to `MAX_NODE_ID`, chosen by the operator."""
 MAX_NODE_ID = 2**31 - 1
-"""Fits into every format."""
+"""The largest id that fits into every format."""
 
 MAX_MEMBERS = 64
 """Voters and learners together. The whole configuration is one entry of the log."""
 MAX_REMOVED = 32
 """How many removed members are remembered by their data ids.
 
-An older one is refused while another member has its id, and has no effect otherwise."""
+A member that was removed earlier is refused while another member has its id, and has no effect
+otherwise.
+"""
 
 _STRUCT_BYTES = 16  # of a member or a configuration, besides its texts
 
@@ -32,12 +33,12 @@ class Member(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One server of the cluster. Addresses and data id are opaque to Raft.
 
     Attributes:
-        id: number of the server.
+        id: the number of the server.
         peer_address: where other servers reach it, `HOST:PORT`.
         client_address: where clients reach it, `HOST:PORT`.
-        data_id: of its data directory. A server that has lost its data is another server, because
-            it has forgotten its votes. Empty for members that the cluster was started with, until
-            they report it.
+        data_id: the id of its data directory. A server that has lost its data counts as a new
+            server, because it has forgotten its votes. Empty for members that the cluster was
+            started with, until they report it.
     """
 
     id: NodeId
@@ -63,11 +64,12 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The members of the cluster.
 
     Attributes:
-        voters: count for majorities; in the order of their ids. A server that joins a cluster has
-            none before it hears from the leader.
-        learners: get the log, and do not vote (dissertation §4.2.1); in the order of their ids.
+        voters: the members that count toward a majority, sorted by id. Empty on a joining server
+            until it hears from the leader.
+        learners: the members that receive the log but do not vote (dissertation §4.2.1), sorted by
+            id.
         promoting: ids of learners that become voters when their logs have caught up.
-        removed: data ids of the members removed last. None of them can come back.
+        removed: data ids of the most recently removed members. None of them can come back.
     """
 
     voters: tuple[Member, ...]
@@ -77,7 +79,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def size(self) -> int:
-        """Its greatest encoded size, in bytes."""
+        """An upper bound on its encoded size, in bytes."""
         texts = [
             *self.removed,
             *(
@@ -134,7 +136,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     # ------------------------------------------------------------------ the next configuration
 
     def with_learner(self, member: Member, *, promote: bool) -> "Configuration":
-        """Adds a member that becomes a voter when it has caught up, or never without `promote`.
+        """Adds a learner; with `promote`, it becomes a voter once it has caught up.
 
         Raises:
             ConfigurationError: the id or the data directory belongs to a member, the data directory
@@ -167,7 +169,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
         )
 
     def with_promoting(self, node: NodeId) -> "Configuration":
-        """Makes a learner a voter when it has caught up.
+        """Marks a learner for promotion once it has caught up.
 
         Raises:
             ConfigurationError: there is no such learner.
@@ -213,7 +215,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
         )
 
     def with_member(self, member: Member) -> "Configuration":
-        """Replaces what is known of a member, for example its addresses.
+        """Replaces the details of a member, for example its addresses.
 
         Raises:
             ConfigurationError: there is no such member.
@@ -229,7 +231,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
     def may_follow(self, other: "Configuration") -> bool:
         """Whether this may come right after `other`: they differ by one voter at most.
 
-        A voter whose data id changes counts as two: one server leaves and another one comes.
+        A voter whose data id changes counts as two: one server leaves and another joins.
         """
         is_one_change = len(set(self.voter_ids) ^ set(other.voter_ids)) <= 1
         before = {member.id: member.data_id for member in other.members}
@@ -252,17 +254,17 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 class Membership(msgspec.Struct, frozen=True):
-    """What a server knows of the members: by its log, and for certain.
+    """The latest configuration in a server's log, and the latest one known to be committed.
 
     Changes come one at a time, so the configuration before the latest one is committed, even if a
     server that has just started does not know yet how much of its log is.
 
     Attributes:
-        configuration: the latest one in the log. It is in force, and may be taken back.
-        index: of its entry, or of the snapshot that holds it.
+        configuration: the latest one in the log. It is in force, and may still be truncated.
+        index: the index of its entry, or of the snapshot that holds it.
         committed: the latest one that is certainly committed; None if the server has lost it.
-        committed_index: of that; 0 if it is lost. The greater index is the newer configuration,
-            also if the two come from different servers.
+        committed_index: the index of `committed`; 0 if that is lost. A greater index means a newer
+            configuration, even across servers.
     """
 
     configuration: Configuration

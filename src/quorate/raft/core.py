@@ -1,10 +1,10 @@
 """One Raft server: Figure 2 of the paper as a state machine without I/O.
 
 Messages, time and completed writes go in (`receive`, `wake`, `persisted`, `propose`, `read`,
-`compact`). `take_events` and `take_ready` return what has become known and what the driver has to
-do. Times are integer microseconds of any monotonic clock.
+`compact`). `take_events` and `take_ready` return the results for the layer above and what the
+driver has to do. Times are integer microseconds of any monotonic clock.
 
-docs/internals/raft.md tells where this differs from the paper, and why.
+docs/internals/raft.md explains where this differs from the paper, and why.
 """
 
 from mypy_extensions import mypyc_attr
@@ -42,7 +42,7 @@ from quorate.raft.votes import is_vote_for
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Raft(ServerState):
-    """One server of the cluster: what changes its state. Its state and questions: `ServerState`."""
+    """One server of the cluster. Its state and read-only queries are in `ServerState`."""
 
     # ------------------------------------------------------------------ what goes in
 
@@ -50,14 +50,14 @@ class Raft(ServerState):
         """Appends a new entry, if this server leads.
 
         Args:
-            data: of the entry.
-            now: the present time.
-            kind: of the entry: any but `CONFIGURATION`.
+            data: the entry's data.
+            now: the current time.
+            kind: any kind except `CONFIGURATION`.
 
         Returns:
             The entry; None if this server does not lead or is handing leadership over. It is
-            committed when an entry of this index *and term* comes out as committed. If another term
-            comes out at this index, it never will be.
+            committed when an entry of this index *and term* is returned as committed. If an entry
+            of another term is returned at this index, the proposal is lost.
         """
         self._observe(now)
         if not isinstance(self._role, Leader) or self._role.is_handing_over:
@@ -71,8 +71,8 @@ class Raft(ServerState):
         """Makes this the configuration of the cluster, if this server leads.
 
         Args:
-            configuration: one that `may_follow` the present one.
-            now: the present time.
+            configuration: one that `may_follow` the current one.
+            now: the current time.
 
         Returns:
             The entry, as from `propose`, or why there is none. This server uses the new
@@ -90,10 +90,11 @@ class Raft(ServerState):
         """Hands leadership over to another voter (dissertation §3.10).
 
         This server proposes nothing more. If the other server does not lead within an election
-        timeout, this one goes on leading.
+        timeout, this one keeps leading.
 
         Returns:
-            False if this server does not lead, hands over already, or `to` is no other voter.
+            False if this server does not lead, is already handing over, or `to` is not another
+            voter.
         """
         self._observe(now)
         if not isinstance(self._role, Leader) or self._role.transfer is not None:
@@ -104,7 +105,7 @@ class Raft(ServerState):
         return True
 
     def successor(self, now: int) -> NodeId | None:
-        """Returns the server that could lead best after this one; None if it knows none."""
+        """Returns the best server to take over from this leader; None if there is none."""
         self._observe(now)
         return self._role.successor(now) if isinstance(self._role, Leader) else None
 
@@ -135,10 +136,10 @@ class Raft(ServerState):
         return True
 
     def answer_forward(self, proposal: ForwardedProposal, data: bytes | None) -> None:
-        """Answers proposals of another server.
+        """Answers proposals that another server has forwarded.
 
         Args:
-            proposal: the proposals.
+            proposal: the forwarded proposals, from `take_events`.
             data: the answer, opaque; None if they were not and never will be executed.
         """
         if self._is_quarantined and data is not None:
@@ -148,7 +149,7 @@ class Raft(ServerState):
         )
 
     def persisted(self, number: int, now: int) -> None:
-        """Takes in that the write of this number, and all before it, are durable."""
+        """Records that the write with this number and all earlier ones are durable."""
         self._observe(now)
         self._persistence.complete(number)
         self._outbox.release()
@@ -162,13 +163,13 @@ class Raft(ServerState):
     def compact(self, snapshot: SnapshotMetadata, size: int, now: int) -> None:
         """Drops log entries that a snapshot on this server's disk covers (Raft §7).
 
-        A snapshot that is not newer than the present one changes nothing, unless the present one is
+        A snapshot that is not newer than the current one changes nothing, unless the current one is
         damaged.
 
         Args:
-            snapshot: from `snapshot_metadata`.
-            size: its bytes, as `InstallSnapshot` sends them.
-            now: the present time.
+            snapshot: the result of `snapshot_metadata`.
+            size: its size in bytes, as sent by `InstallSnapshot`.
+            now: the current time.
         """
         self._observe(now)
         assert size > 0
@@ -186,17 +187,17 @@ class Raft(ServerState):
     def hold_log(self, *, after: int) -> None:
         """Keeps the entries after an index when snapshots cover them, up to `max_held_bytes`.
 
-        A snapshot from the leader may replace them all the same. Those up to the index are dropped
+        A snapshot from the leader may replace them regardless. Entries up to the index are dropped
         with the next snapshot.
         """
         self._persistence.held_after = after
 
     def snapshot_damaged(self, index: int, now: int) -> None:
-        """Takes in that a snapshot of which a piece was to be sent is damaged on the disk.
+        """Records that a snapshot turned out to be damaged when a chunk was read for sending.
 
         Args:
-            index: of the last entry that it covers.
-            now: the present time.
+            index: the index of the last entry that it covers.
+            now: the current time.
         """
         self._observe(now)
         if index == self.snapshot.index:
@@ -205,14 +206,15 @@ class Raft(ServerState):
             self._role.cancel_transfers_of(index)
 
     def chunk_written(self, received: ReceivedChunk, next_offset: int, now: int) -> None:
-        """Takes in that a piece of a leader's snapshot is written; once for each `ReceivedChunk`.
+        """Records that a chunk of a snapshot is written. Call it once for each `ReceivedChunk`.
 
         Args:
-            received: the piece.
-            next_offset: everything before it is written. The size of the snapshot means that it is
-                complete, checked and durable, or that this server has one that covers as much. 0:
-                the disk has no room or the pieces are useless, and the leader begins again.
-            now: the present time.
+            received: the chunk.
+            next_offset: the offset up to which the snapshot is written. If it equals the snapshot's
+                size, the snapshot is complete, checked and durable, or this server has one that
+                covers as much. If it is 0, the disk is full or the chunks are unusable, and the
+                leader starts over.
+            now: the current time.
         """
         self._observe(now)
         request = received.request
@@ -223,15 +225,15 @@ class Raft(ServerState):
             self._answer_chunk(received.sender, request, request_id, next_offset)
 
     def snapshot_restored(self, index: int, now: int) -> None:
-        """Takes in that the layer above has restored a snapshot of `take_events`."""
+        """Records that the layer above has restored a snapshot from `take_events`."""
         self._observe(now)
         self._delivery.restored(index)
 
     def set_date(self, date_ms: int | None, now: int) -> None:
-        """Takes in the date on which the clocks of a majority agree; None if they do not.
+        """Sets the Unix time on which a majority's clocks agree; None if they disagree.
 
-        If there was no leader for a while, the next one tells it with its first entry; or with
-        another one, if a majority agrees only later.
+        After a period without a leader, the next leader records this time in its first entry, or in
+        a later entry if the clocks do not agree yet.
         """
         self._uses_dates = True
         self._date_at_zero_ms = None if date_ms is None else date_ms - now // 1000
@@ -241,7 +243,7 @@ class Raft(ServerState):
             role.lacks_date = told is None
 
     def allow_candidacy(self, *, is_allowed: bool) -> None:
-        """Sets whether this server may stand for election. That has no influence on its vote."""
+        """Sets whether this server may stand for election. It votes either way."""
         self._may_stand = is_allowed
 
     def abstain(self, *, is_abstaining: bool) -> None:
@@ -256,8 +258,8 @@ class Raft(ServerState):
     def quarantine(self) -> None:
         """Lets this server lead only to pass its log on, because its state cannot be trusted.
 
-        It votes and follows as before. It lets one election timeout pass, so that another server
-        is elected if one can be. Then it stands: its log may be the only reachable copy of a
+        It votes and follows as before. It waits for one election timeout, to give the other servers
+        a chance to be elected. Then it stands: its log may be the only reachable copy of a
         committed entry, and no other server can win without that (§5.4.1). As the leader it accepts
         no proposal, sends no snapshot and no result, and hands over as soon as it can.
         """
@@ -268,12 +270,12 @@ class Raft(ServerState):
             self._become_follower()
 
     def set_quarantined_peers(self, peers: list[NodeId]) -> None:
-        """Takes in which other servers are quarantined, so that none is chosen as the successor."""
+        """Records which other servers are quarantined, so that none is chosen as the successor."""
         self._quarantined_peers.clear()
         self._quarantined_peers.update(peers)
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
-        """Takes in that the connection to a server was made or lost. Safety never depends on it.
+        """Records that the connection to a server was made or lost. Safety never depends on it.
 
         Lost requests are sent again. The loss of the link to the leader is a sign that the leader
         may have died, so an election can begin early.
@@ -291,9 +293,9 @@ class Raft(ServerState):
             role.election_deadline = min(role.election_deadline, now + early)
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool, now: int) -> None:
-        """Takes in that a large message to a server is on its way, or was delivered.
+        """Records that a large message to a server is in flight, or was delivered.
 
-        Meanwhile no request to that server counts as lost, however slow the line is: the link
+        Meanwhile no request to that server counts as lost, however slow the network is: the link
         delivers reliably, or reports its loss by `link_changed`.
         """
         self._observe(now)
@@ -307,9 +309,9 @@ class Raft(ServerState):
                 self._role.delivered(peer, now)
 
     def sign_of_life(self, peer: NodeId, now: int) -> None:
-        """Takes in that a part of a large message came from a server, or arrived there.
+        """Records that part of a large message has arrived from a server, or has reached it.
 
-        While a line is busy with a large message, heartbeats may take longer than an election
+        While a link is busy with a large message, heartbeats may take longer than an election
         timeout.
         """
         self._observe(now)
@@ -322,9 +324,9 @@ class Raft(ServerState):
             self._remote.postpone_forwards(now)
 
     def deadline(self) -> int | None:
-        """Returns when `wake` should be called, at the latest.
+        """Returns the latest time at which `wake` should be called.
 
-        That is at once if `take_events` has more entries.
+        The deadline is now if `take_events` has more entries.
         """
         if self._delivery.is_due(self.commit_index):
             return self._now
@@ -355,7 +357,7 @@ class Raft(ServerState):
         self._expire_forwards()
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> None:
-        """Takes in a message of another server, a member or not.
+        """Handles a message from another server, whether or not it is a member.
 
         "servers process incoming RPC requests without consulting their current configurations"
         (dissertation §4.2.2): a new server may be needed to commit the entry that adds it.
@@ -418,7 +420,7 @@ class Raft(ServerState):
         return self._persistence.has_write or self._outbox.has_messages
 
     def take_events(self, now: int, *, can_apply: bool = True) -> Events:
-        """Returns what has become known to the layer above; see `Events`.
+        """Returns the new results for the layer above; see `Events`.
 
         Committed entries and a snapshot wait for a call with `can_apply`.
         """
@@ -442,7 +444,7 @@ class Raft(ServerState):
         self._delivery.take_back(after=after)
 
     def postpone_forwards(self, now: int) -> None:
-        """Gives forwarded proposals more time, because an entry takes long, on the leader too."""
+        """Extends the timeout of forwarded proposals, since a slow entry delays the leader too."""
         self._remote.postpone_forwards(now)
 
     def take_ready(self, now: int) -> Ready:
@@ -539,9 +541,9 @@ class Raft(ServerState):
 
     def _receive_pre_vote(self, sender: NodeId, question: PreVote) -> None:
         if sender == self.leader and question.term > self.current_term:
-            # The leader asks, so it does not lead any more: its process may have been stopped for a
-            # while. Otherwise it would get no vote while this server receives a large proposal from
-            # it, since that counts as hearing a leader.
+            # The request comes from the leader, so it has stepped down: its process may have been
+            # stopped for a while. Without this step it would get no vote while this server receives
+            # a large proposal from it, since that counts as hearing a leader.
             self._become_follower()
         is_willing = not self._hears_a_leader() and not self.abstains
         self._votes.answer_pre_vote(sender, question, is_willing=is_willing)
@@ -549,9 +551,9 @@ class Raft(ServerState):
             self._stand_for_election()
 
     def _should_stand_in_place_of(self, question: PreVote) -> bool:
-        """Whether two followers miss their leader, and the one that asks has the shorter log.
+        """Whether this server has lost its leader too, and has a newer log than the sender.
 
-        A spare follower cannot win, and the election would wait for the timer of another one.
+        A spare follower cannot win, and the election would wait for another follower's timer.
         """
         return (
             self.leader is not None
@@ -582,9 +584,9 @@ class Raft(ServerState):
             self._count_vote(role, sender)
 
     def _disregards(self, sender: NodeId, request: RequestVote) -> bool:
-        # "if a server receives a RequestVote request within the minimum election timeout of
-        # hearing from a current leader, it does not update its term or grant its vote", unless
-        # that leader is handing over (§4.2.3), or asks itself.
+        # "if a server receives a RequestVote request within the minimum election timeout of hearing
+        # from a current leader, it does not update its term or grant its vote", unless that leader
+        # is handing over (§4.2.3), or is itself the candidate.
         if request.is_transfer or sender == self.leader or not self._settings.check_quorum:
             return False
         return self._hears_a_leader()
@@ -593,7 +595,7 @@ class Raft(ServerState):
         if request.term != self.current_term or self.is_leader or not self._may_lead():
             return
         if (request.term, request.id) < self._newest_request:
-            return  # it is late: the leader has gone on leading since
+            return  # it is late: the leader has sent newer requests
         if not self._is_quarantined:
             self._campaign(is_transfer=True)
 
@@ -720,7 +722,7 @@ class Raft(ServerState):
         self._outbox.send_after(self._persistence.promise_of_vote(), leader, answer)
 
     def _install_snapshot(self, snapshot: SnapshotMetadata, size: int) -> None:
-        """Uses a leader's snapshot that is on this server's disk, even if that leader was replaced.
+        """Installs a received snapshot that is on disk, even if its sender no longer leads.
 
         A snapshot is useless if entries, or a snapshot taken here, have overtaken it meanwhile.
         """
@@ -789,7 +791,7 @@ class Raft(ServerState):
     # ------------------------------------------------------------------ time
 
     def _extend_deadlines(self, entry: Entry) -> None:
-        """Lets servers be silent for longer, because each will be busy with a large entry.
+        """Extends the election timeouts, because every server will be busy with a large entry.
 
         If the leader's process ends meanwhile, its links break, and an election begins at once.
         """
@@ -798,20 +800,20 @@ class Raft(ServerState):
         self._expire_extension()
 
     def _expire_extension(self) -> None:
-        """Ends the patience when all servers have had the time to apply the entry."""
+        """Ends the extension once all servers have had time to apply the entry."""
         if self._delivery.index < self._large_index:
             self._extended_until = self._now + 4 * self._extension_us
         elif self._now >= self._extended_until:
             self._extension_us = 0
 
     def _observe(self, now: int) -> None:
-        """Notes the time, and discards what a pause of this process has made doubtful.
+        """Advances the time, and discards state that a pause of this process has made stale.
 
         A leader that did nothing for an election timeout, although heartbeats were due, was stopped
         and has probably been replaced. It steps down before it handles messages that queued up
-        meanwhile. A follower far beyond its election deadline waits again: messages of the leader
-        may be in the queue. A candidate gives up, because votes in the queue belong to an old
-        election.
+        meanwhile. A follower far past its election deadline restarts its timer, because messages
+        from the leader may be queued. A candidate becomes a follower, because votes in the queue
+        belong to an old election.
         """
         assert now >= self._now, "the clock is monotonic"
         timeout = self._settings.election_timeout_us

@@ -1,9 +1,9 @@
-"""Tracks which committed entries the layer above has got, and what it gets next.
+"""Tracks which committed entries the layer above has received, and what it gets next.
 
-Committed entries are handed out in order and in portions. An installed snapshot is handed out
+Committed entries are handed out in order and in batches. An installed snapshot is handed out
 instead of the entries that it covers. No entries follow until the layer above has restored it. That
-may take a while, and the server goes on replicating and voting meanwhile. So it does while the
-layer above works on an entry that takes long; that layer returns the rest of the portion then.
+may take a while, and the server keeps replicating and voting meanwhile. It also does so while the
+layer above applies a slow entry; that layer then hands back the rest of the batch.
 """
 
 from quorate.raft.entry import Entry
@@ -11,19 +11,19 @@ from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import SnapshotMetadata
 
 _COUNTING_PAUSE_US = 100_000
-"""The time between two counts of the waiting bytes: each takes longer the more entries wait."""
+"""The pause between two counts of the unapplied bytes, since counting a long backlog is slow."""
 
 
 class Delivery:
-    """How far the layer above is.
+    """Hands committed entries and snapshots to the layer above.
 
     Args:
-        log: has the entries.
-        max_bytes: of the entries in one portion, with their headers.
-        max_waiting_bytes: see `is_congested`.
+        log: the source of the entries.
+        max_bytes: the size limit for the entries in one batch, with their headers.
+        max_waiting_bytes: the backlog beyond which `is_congested` is true.
 
     Attributes:
-        index: up to here everything was handed out, as entries or as a snapshot.
+        index: the last index that was handed out, in an entry or a snapshot.
     """
 
     def __init__(self, log: RaftLog, *, max_bytes: int, max_waiting_bytes: int) -> None:
@@ -37,7 +37,7 @@ class Delivery:
         self._next_count_at = 0
 
     def has_pending(self, commit_index: int) -> bool:
-        """Whether there is a portion or a snapshot to hand out."""
+        """Whether there is a batch or a snapshot to hand out."""
         return self._snapshot is not None or self.is_due(commit_index)
 
     def is_due(self, commit_index: int) -> bool:
@@ -45,7 +45,7 @@ class Delivery:
         return self.index < commit_index and not self._restoring_index
 
     def take_entries(self, commit_index: int) -> tuple[Entry, ...]:
-        """Returns the next portion of committed entries."""
+        """Returns the next batch of committed entries."""
         if not self.is_due(commit_index):
             return ()
         entries = self._log.slice_bytes(self.index + 1, self._max_bytes, last=commit_index)
@@ -53,12 +53,12 @@ class Delivery:
         return entries
 
     def take_back(self, *, after: int) -> None:
-        """Hands out the entries after an index of the last portion again."""
+        """Rewinds within the last batch, so that the entries after `after` are handed out again."""
         assert self._log.snapshot.index <= after <= self.index
         self.index = after
 
     def is_congested(self, commit_index: int, now: int) -> bool:
-        """Whether the committed entries behind the next one have more than `max_waiting_bytes`."""
+        """Whether the committed entries after the next one exceed `max_waiting_bytes`."""
         if commit_index <= self.index + 1:
             return False
         if now >= self._next_count_at:
@@ -80,7 +80,7 @@ class Delivery:
         return snapshot
 
     def restored(self, index: int) -> None:
-        """Takes in that the snapshot of this index was restored.
+        """Records that the snapshot of this index was restored.
 
         If a newer one was installed since, that has to be restored too.
         """

@@ -1,8 +1,7 @@
 """One entry of the replicated log.
 
-`data` is opaque to Raft. The other fields are what Raft needs: the position (`index`), the term of
-the leader that created the entry (`term`), its purpose (`kind`), cluster time at its creation
-(`time_ms`), and the members of the cluster from it on (`configuration`).
+`data` is opaque to Raft. Raft itself uses the other fields: the position, the term, the kind, the
+time, and any change of members.
 """
 
 import enum
@@ -16,9 +15,9 @@ class EntryKind(enum.IntEnum):
     """The purpose of an entry."""
 
     NO_OP = 0
-    """A leader's first entry of its term (Raft §8), or one that only tells the time.
+    """A leader's first entry of its term (Raft §8), or one that only records the time.
 
-    It is empty, unless cluster time has stood still before. Then it has the date (`encode_date`).
+    It is empty, unless cluster time has paused. Then it holds the Unix time (`encode_date`).
     """
     DATA = 1
     """Bytes for the replicated state machine."""
@@ -27,12 +26,12 @@ class EntryKind(enum.IntEnum):
     LEVEL = 3
     """The rules by which entries are applied from here on.
 
-    Commit 1ef8e93 refuses a message with such an entry, so it never stores one.
+    Release 0.1.0 refuses a message with such an entry, so it never stores one.
     """
     COMPARISON = 7
     """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
     DATE = 4
-    """An operator's correction: the date of this entry (`encode_date`). From level 7 on."""
+    """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
 
 
 ENTRY_HEADER_BYTES = 35
@@ -48,10 +47,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Attributes:
         index: position in the log; the first entry has index 1.
-        term: of the leader that created it.
+        term: the term of the leader that created it.
         time_ms: cluster time in milliseconds; never less than that of the entry before.
-        kind: see `EntryKind`.
-        data: see `kind`; opaque to Raft if that is `DATA` or `LEVEL`.
+        kind: the purpose of the entry.
+        data: the payload; opaque to Raft if `kind` is `DATA` or `LEVEL`.
         configuration: the members; None unless `kind` is `CONFIGURATION`.
     """
 
@@ -70,14 +69,14 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 NO_DATE = b"\0"
-"""In the first entry of a term: cluster time has stood still, and the date is not known yet."""
+"""In the first entry of a term: cluster time has paused, and the Unix time is not known yet."""
 
 
 def encode_date(date_ms: int) -> bytes:
-    """Encodes the date in the first entry of a term, in milliseconds since 1970."""
+    """Encodes the Unix time in the first entry of a term, in milliseconds since 1970."""
     return date_ms.to_bytes(8)
 
 
 def decode_date(data: bytes) -> int:
-    """Decodes that date; 0 if there is none."""
+    """Decodes the result of `encode_date`; 0 if there is none."""
     return int.from_bytes(data)

@@ -22,7 +22,7 @@ _data_of = attrgetter("data")
 _configuration_of = attrgetter("configuration")
 
 _COUNT_BATCH_ENTRIES = 1024
-"""How many entries are counted at once while the limit is not near."""
+"""How many entries are summed in one step while the size limit is far off."""
 
 MAX_FREED_ENTRIES = 4096
 """How many removed entries are freed at once, which takes some milliseconds."""
@@ -34,15 +34,15 @@ class RaftLog:
     `start.index <= snapshot.index <= last_index` always holds.
 
     Args:
-        start: what the log begins after.
-        snapshot: the newest one.
-        entries: consecutive, beginning at `start.index + 1`.
+        start: the entry after which the log begins.
+        snapshot: the newest snapshot.
+        entries: consecutive entries, beginning at `start.index + 1`.
 
     Attributes:
-        start: what the log begins after.
-        snapshot: the newest one.
-        last_index: of the last entry; without entries, `start.index`.
-        configuration: the latest one, committed or not.
+        start: the entry after which the log begins.
+        snapshot: the newest snapshot.
+        last_index: the index of the last entry; without entries, `start.index`.
+        configuration: the latest configuration, committed or not.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class RaftLog:
         self.configuration = snapshot.configuration
         self._entries: list[Entry] = []
         self._dropped: list[list[Entry]] = []
-        # That of the snapshot, and those of the entries behind it, each with its index.
+        # The configurations of the snapshot and of later entries, each with its index.
         self._configurations = [(snapshot.index, snapshot.configuration)]
         for entry in entries:
             self.append(entry)
@@ -78,7 +78,7 @@ class RaftLog:
 
     @property
     def configuration_index(self) -> int:
-        """The index of its entry, or of the snapshot that holds it."""
+        """The index of the entry or snapshot that holds the latest configuration."""
         return self._configurations[-1][0]
 
     @property
@@ -110,7 +110,7 @@ class RaftLog:
 
     @property
     def lacks_date(self) -> bool:
-        """Whether its last term began with `NO_DATE`, and no entry has told the date since."""
+        """Whether the last term began with `NO_DATE`, and no later entry has the Unix time."""
         if self.last_index < self.first_index:
             return False
         first = self.first_index_of_term_at(self.last_index)
@@ -136,9 +136,10 @@ class RaftLog:
         """Returns entries from `first` on, with `max_bytes` at most but at least one entry.
 
         Args:
-            first: index of the first entry.
-            max_bytes: of all entries with their headers. A single entry may exceed it.
-            last: index of the last possible entry; by default the last one in the log.
+            first: the index of the first entry.
+            max_bytes: the size limit for all entries with their headers. A single entry may exceed
+                it.
+            last: the index of the last possible entry; by default the last one in the log.
         """
         last = self.last_index if last is None else last
         assert self.first_index <= first <= last <= self.last_index
@@ -153,7 +154,7 @@ class RaftLog:
         return tuple(self._entries[begin:end])
 
     def has_more_than(self, max_bytes: int, *, first: int, last: int) -> bool:
-        """Whether the entries from `first` to `last` have more bytes, headers included."""
+        """Whether the entries from `first` to `last` exceed `max_bytes`, headers included."""
         begin, end = first - self.first_index, last - self.start.index
         assert begin >= 0
         for at in range(begin, end, _COUNT_BATCH_ENTRIES):
@@ -198,10 +199,11 @@ class RaftLog:
         7).
 
         Args:
-            snapshot: not older than the present one.
-            trailing_bytes: of the covered entries that stay, headers included.
+            snapshot: a snapshot that is not older than the current one.
+            trailing_bytes: the size limit for the covered entries that stay, headers included.
             held_after: the entries after this index stay too, if the log has them all.
-            max_held_bytes: none of them stay for that reason if the covered ones have more bytes.
+            max_held_bytes: `held_after` is ignored if the covered entries that it would keep exceed
+                this size.
         """
         assert snapshot.index >= self.snapshot.index, "a snapshot replaces an older one"
         if self.term_at(snapshot.index) == snapshot.term:

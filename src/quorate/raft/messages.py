@@ -16,9 +16,9 @@ from quorate.raft.entry import Entry
 from quorate.raft.snapshot import SnapshotMetadata
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
-"""An index, a term, an id, bytes: no message with another number is taken for one (`codec.peer`).
+"""An index, term, id or size. `codec.peer` rejects a message with a number outside this range.
 
-A server can count on from each of these, and say so to others and to its disk.
+The range leaves room to increment any such number and still send and store the result.
 """
 
 
@@ -45,10 +45,10 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False)
     Attributes:
         id: the request's id.
         term: the candidate's term.
-        last_log_index: of its log.
-        last_log_term: of its log.
-        is_transfer: the leader itself has told it to stand (`TimeoutNow`), so that a vote is not
-            refused because that leader is heard (dissertation §4.2.3).
+        last_log_index: the index of the candidate's last entry.
+        last_log_term: the term of the candidate's last entry.
+        is_transfer: whether the leader has told it to stand (`TimeoutNow`). Voters then do not
+            refuse merely because they still hear that leader (dissertation §4.2.3).
     """
 
     id: Number
@@ -61,7 +61,7 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False)
 class RequestVoteAnswer(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
     """The results of the RequestVote RPC.
 
-    `time_ms` is the present cluster time, as the voter knows it; 0 if it does not.
+    `time_ms` is the current cluster time, as the voter knows it; 0 if it does not.
     """
 
     id: Number
@@ -83,7 +83,7 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=14, gc=False)
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The AppendEntries RPC (Raft §5.3); without entries it is a heartbeat (§5.2).
 
-    `time_ms` is the present cluster time; 0 from a leader of an earlier release.
+    `time_ms` is the current cluster time; 0 from a leader of an earlier release.
     """
 
     id: Number
@@ -127,9 +127,9 @@ class SnapshotNeeded(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=Fa
     It answers `AppendEntries`, and `InstallSnapshot` with a snapshot that is too old.
 
     Attributes:
-        id: of the request.
+        id: the id of the request.
         term: the follower's current term.
-        index: the follower needs a snapshot that covers at least this.
+        index: the lowest index that the requested snapshot must cover.
     """
 
     id: Number
@@ -138,15 +138,15 @@ class SnapshotNeeded(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=Fa
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """The InstallSnapshot RPC (Raft §7): a piece of the leader's snapshot.
+    """The InstallSnapshot RPC (Raft §7): a chunk of the leader's snapshot.
 
     Attributes:
         id: the request's id.
         term: the leader's term.
         snapshot: what the snapshot covers.
-        size: bytes of the whole snapshot.
-        offset: where in it `data` belongs.
-        data: the piece; with the last one, `offset + len(data) == size`.
+        size: the size of the whole snapshot.
+        offset: the position of `data` in the snapshot.
+        data: the chunk; with the last one, `offset + len(data) == size`.
     """
 
     id: Number
@@ -161,10 +161,10 @@ class InstallSnapshotAnswer(msgspec.Struct, frozen=True, array_like=True, tag=13
     """The results of the InstallSnapshot RPC.
 
     Attributes:
-        id: of the request.
+        id: the id of the request.
         term: the follower's current term.
-        next_offset: the follower has everything before it. The snapshot's size means that the
-            snapshot is installed and durable, or was not needed.
+        next_offset: the offset up to which the follower has the snapshot. If it equals the size,
+            the snapshot is installed and durable, or was not needed.
     """
 
     id: Number
@@ -173,7 +173,7 @@ class InstallSnapshotAnswer(msgspec.Struct, frozen=True, array_like=True, tag=13
 
 
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """Asks the leader from which index on a read is linearizable (§6.4)."""
+    """Asks the leader for the index at which a read is linearizable (§6.4)."""
 
     id: Number
     term: Number
@@ -182,7 +182,7 @@ class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
 class ReadIndexAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     """The answer to `ReadIndex`; without `read_index` if the server does not lead.
 
-    `time_ms` is the present cluster time; 0 from an earlier release.
+    `time_ms` is the current cluster time; 0 from an earlier release.
     """
 
     id: Number

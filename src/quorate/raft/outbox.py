@@ -1,8 +1,8 @@
 """Outgoing messages: some are sent at once, some after the write that they depend on.
 
 A vote, or the answer that entries were appended, is a promise that must survive a crash. It waits
-here until the write is durable. If the term has changed by then, the message is dropped, like one
-that is lost on its way. So is the oldest message if too many wait for a disk that stalls.
+here until the write is durable. If the term has changed by then, the message is dropped, as if the
+network had lost it. The oldest message is also dropped if too many wait for a stalled disk.
 """
 
 from collections import deque
@@ -19,10 +19,10 @@ class Outbox:
     """The messages of one server, in order.
 
     Args:
-        persistence: tells which promises are kept.
+        persistence: reports which promises are kept.
         settings: how many messages may wait.
-        first_request_id: requests are numbered from here on. No id may repeat in the life of a
-            server, restarts included.
+        first_request_id: the id of the first request. A server must never reuse an id, even after a
+            restart.
     """
 
     def __init__(self, persistence: Persistence, settings: Settings, first_request_id: int) -> None:
@@ -49,7 +49,7 @@ class Outbox:
         self._now.append(Envelope(to, message))
 
     def send_chunk(self, chunk: ChunkToSend) -> None:
-        """Sends a piece of a snapshot, which the driver has to read first."""
+        """Sends a chunk of a snapshot, which the driver has to read first."""
         self._chunks.append(chunk)
 
     def send_after(self, promise: Promise, to: NodeId, message: PeerMessage) -> None:
@@ -84,6 +84,6 @@ class Outbox:
         return messages
 
     def take_chunks(self) -> list[ChunkToSend]:
-        """Returns the pieces of snapshots to read and send now."""
+        """Returns the chunks of snapshots to read and send now."""
         chunks, self._chunks = self._chunks, []
         return chunks

@@ -1,13 +1,13 @@
-"""The state that Raft keeps on disk, and how much of it is there already.
+"""The state that Raft keeps on disk, and how much of it is durable.
 
 This is Figure 2's persistent state: `current_term`, `voted_for` and the log. Changes are made in
 memory and handed out as numbered writes, one at a time. Changes during a write go into the next
 writes, which complete in order.
 
-The durable index is subtle. A truncation lowers it at once, and also what the write under way can
-raise it to: when that write completes, it must not confirm indices whose entries have been replaced
-since. Only a write issued after the truncation raises the index again. A snapshot on the disk
-confirms everything that it covers, even if the log's own writes are not as far.
+The durable index is subtle. A truncation lowers it at once, and also caps the index that the write
+in flight can confirm, because some of that write's entries may have been replaced. Only a write
+issued after the truncation raises the index again. A snapshot on the disk confirms everything that
+it covers, even if the log's own writes lag behind it.
 """
 
 from collections.abc import Sequence
@@ -43,17 +43,17 @@ class Persistence:
         self.snapshot_size = durable.snapshot_size
         """Bytes of the newest snapshot; 0 if there is none that could be sent."""
         self.previous_index = durable.snapshot.index
-        """What the snapshot before the newest covers; older ones are not kept."""
+        """The last index of the previous snapshot; older snapshots are not kept."""
         self.durable_index = self.log.last_index
         self._issued = 0
         self._completed = 0
         self._in_flight_last_index = 0
-        """Up to which index the write on its way still vouches for the log."""
+        """The last index that the write in flight will make durable."""
         self._first_unwritten = self.log.last_index + 1
         self._written_start: LogStart = durable.start
         """Where the log begins on the disk, once all writes that were issued are on it."""
         self._start_write = 0
-        """The number of the write that says so."""
+        """The number of the write that records `_written_start`."""
         self._vote_write = 0
         """The number of the write that makes the newest term and vote durable."""
 
@@ -67,7 +67,7 @@ class Persistence:
         self._vote_write = self._issued + 1
 
     def vote(self, candidate: NodeId) -> None:
-        """Gives this term's vote."""
+        """Casts this term's vote."""
         assert self.voted_for in (None, candidate), "one vote in each term (Raft §5.2)"
         if self.voted_for is None:
             self.voted_for = candidate
@@ -91,15 +91,15 @@ class Persistence:
         1. The disk holds the snapshot, so everything that it covers is durable.
         2. Entries after it are as durable as they were. Entries before the log's new start that
            were not written yet are not written any more.
-        3. If no entries are left, it is as with a truncation: a write under way confirms nothing
-           after the snapshot.
+        3. If no entries are left, the effect is that of a truncation: a write in flight confirms
+           nothing after the snapshot.
 
         A crash before the next write leaves the new snapshot beside the old log. The same rule
         combines them at the next start.
 
         Args:
-            snapshot: what it covers; not older than the present one.
-            size: its bytes.
+            snapshot: its metadata; not older than the current one.
+            size: its size in bytes.
         """
         self.previous_index = self.log.snapshot.index
         self._shorten_log(snapshot)
@@ -127,12 +127,12 @@ class Persistence:
 
     @property
     def log_start_is_durable(self) -> bool:
-        """Whether the log begins on the disk where it begins here."""
+        """Whether the log on disk has the same start as the log in memory."""
         return self.log.start == self._written_start and self._start_write <= self._completed
 
     @property
     def has_write(self) -> bool:
-        """Whether there is something to write, and no write under way."""
+        """Whether there is something to write, and no write in flight."""
         return self._issued == self._completed and (
             self._first_unwritten <= self.log.last_index
             or self._vote_write > self._issued
@@ -140,7 +140,7 @@ class Persistence:
         )
 
     def take_write(self) -> LogWrite | None:
-        """Returns the next write; None if there is nothing to write or a write is under way."""
+        """Returns the next write; None if there is nothing to write or a write is in flight."""
         if not self.has_write:
             return None
         has_entries = self._first_unwritten <= self.log.last_index
@@ -164,7 +164,7 @@ class Persistence:
         )
 
     def complete(self, number: int) -> None:
-        """Takes in that the write of this number is durable."""
+        """Records that the write of this number is durable."""
         assert number == self._issued == self._completed + 1, "writes complete once and in order"
         self._completed = number
         self.durable_index = max(self.durable_index, self._in_flight_last_index)

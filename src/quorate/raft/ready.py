@@ -1,7 +1,7 @@
 """What Raft returns to its driver and to the layer above, and what it gets from the disk.
 
-`take_events()` tells the layer above what has become known. `take_ready()` tells the driver what to
-do: send the messages at once, write to the log, and call `persisted(number)` when that write is
+`take_events()` returns results for the layer above. `take_ready()` tells the driver what to do:
+send the messages at once, write to the log, and call `persisted(number)` when that write is
 durable. Messages that depend on a write (votes, answers to AppendEntries) stay in Raft until then,
 so no driver can send them too early.
 """
@@ -18,15 +18,15 @@ class LogWrite(msgspec.Struct, frozen=True):
     """One write to the durable log. All of it becomes durable together, or nothing.
 
     Attributes:
-        number: 1, 2, 3, ... within one life of the process.
+        number: the number of the write, counted from 1 at each start of the process.
         term: the current term.
-        voted_for: gets this server's vote in that term.
-        entries: consecutive. They replace everything in the log from the first one's index on.
-            Empty
-            if only term and vote changed. Entries that do not fit come with the next write.
+        voted_for: the candidate that this server voted for in that term.
+        entries: consecutive entries. They replace everything in the log from the first one's index
+            on. Empty if only term and vote changed. Entries that do not fit come with the next
+            write.
         start: where the log begins from now on, if a snapshot has changed that; see `LogStart`.
             Applies before `entries`.
-        is_large: there is one entry, with more than `LARGE_DATA_BYTES`.
+        is_large: whether there is one entry, with more than `LARGE_DATA_BYTES`.
     """
 
     number: int
@@ -42,16 +42,15 @@ class DurableState(msgspec.Struct, frozen=True):
 
     Attributes:
         term: the current term.
-        voted_for: has this server's vote in that term.
+        voted_for: the candidate that this server voted for in that term.
         snapshot: what the newest snapshot covers.
-        entries: consecutive, from `start` on, at least up to `snapshot.index`.
-        log_start: what the log begins after. That is the end of the snapshot, unless the log keeps
-            some entries before it.
-        snapshot_size: its bytes, as `InstallSnapshot` sends them.
-        snapshot_is_lost: the snapshot cannot be read any more; `snapshot` is what the log says of
-            it.
-            Such a server votes, but needs a snapshot before it takes entries or stands for
-            election.
+        entries: consecutive entries, from `start` on, at least up to `snapshot.index`.
+        log_start: the entry after which the log begins. That is the end of the snapshot, unless the
+            log keeps some entries before it.
+        snapshot_size: the snapshot's size in bytes, as sent by `InstallSnapshot`.
+        snapshot_is_lost: whether the snapshot is unreadable. `snapshot` then holds what the log
+            records about it. Such a server votes, but needs a snapshot before it takes entries or
+            stands for election.
     """
 
     term: int
@@ -69,7 +68,7 @@ class DurableState(msgspec.Struct, frozen=True):
 
     @property
     def start(self) -> LogStart:
-        """What the log begins after."""
+        """The entry after which the log begins."""
         return self.log_start or LogStart(self.snapshot.index, self.snapshot.term)
 
 
@@ -81,17 +80,18 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChunkToSend(msgspec.Struct, frozen=True):
-    """A piece of this server's newest snapshot, or of the one before, for a follower.
+    """A chunk of this server's newest snapshot, or of the one before, for a follower.
 
     The driver reads the bytes, adds them to the request and sends it. If the snapshot was removed,
     the driver sends nothing; to Raft that is a lost message.
 
     Attributes:
         to: the follower.
-        request: to send with `data` filled in: `length` bytes from its `offset` on.
-        length: in bytes.
-        is_doubted: check the whole snapshot first. If it is damaged, send nothing and call
-            `Raft.snapshot_damaged`.
+        request: the request to send, once `data` is filled with `length` bytes from its `offset`
+            on.
+        length: the size of the chunk in bytes.
+        is_doubted: whether to check the whole snapshot first. If it is damaged, send nothing and
+            call `Raft.snapshot_damaged`.
     """
 
     to: NodeId
@@ -101,10 +101,11 @@ class ChunkToSend(msgspec.Struct, frozen=True):
 
 
 class ReceivedChunk(msgspec.Struct, frozen=True):
-    """A piece of the leader's snapshot, to write; then call `Raft.chunk_written`.
+    """A chunk of the leader's snapshot, to write; then call `Raft.chunk_written`.
 
-    It follows the piece before, and no other comes before that call. At offset 0 a new file begins,
-    whatever there is of the same snapshot: another leader has the same state in other bytes.
+    It continues the previous chunk, and no further chunk is returned before that call. Offset 0
+    always begins a new file, even if part of the same snapshot exists, because another leader
+    encodes the same state in different bytes.
     """
 
     sender: NodeId
@@ -155,11 +156,11 @@ ForwardOutcome = ForwardAnswered | ForwardRefused | ForwardLost
 
 
 class Acknowledged(msgspec.Struct, frozen=True, gc=False):
-    """What another server has told this leader to be on its disk.
+    """What another server has reported to this leader as durable.
 
     Attributes:
-        term: of the acknowledgement, which is on that disk too.
-        index: up to here the log equals the leader's.
+        term: the term of the acknowledgement, which is durable there too.
+        index: the index up to which its log matches the leader's.
     """
 
     term: int
@@ -170,10 +171,11 @@ class FollowerState(msgspec.Struct, frozen=True, gc=False):
     """What a leader knows of another member.
 
     Attributes:
-        match_index: up to here its log is known to be durable and equal to the leader's.
-        silent_us: time since its last answer.
-        is_in_touch: `silent_us` is less than an election timeout, and its link was not lost since.
-        is_far_behind: it needs a snapshot or much of the log.
+        match_index: the index up to which its log is known to be durable and equal to the leader's.
+        silent_us: the time since its last answer.
+        is_in_touch: whether `silent_us` is less than an election timeout, and its link was not lost
+            since.
+        is_far_behind: whether it needs a snapshot or much of the log.
         answer_us: how long one of its last answers took.
     """
 
@@ -193,10 +195,10 @@ class Ready(msgspec.Struct, frozen=True):
     """What the driver has to do.
 
     Attributes:
-        messages: to send at once, in order.
-        write: to make durable. There is never more than one that is not yet `persisted`.
-        chunks: pieces of snapshots to read and send.
-        received: pieces of a snapshot to write, in order.
+        messages: the messages to send at once, in order.
+        write: the write to make durable. There is never more than one that is not yet `persisted`.
+        chunks: parts of this server's snapshot to read and send.
+        received: chunks of a snapshot to write, in order.
     """
 
     messages: list[Envelope]
@@ -206,18 +208,18 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class Events(msgspec.Struct):
-    """What has become known to the layer above; each list is in order.
+    """The new results for the layer above; each list is in order.
 
     Attributes:
-        snapshot: on this server's disk, found at the start or received from the leader. It replaces
-            the state. `committed` continues after it when `Raft.snapshot_restored` was called. If
-            another snapshot comes before that, only the newer one counts.
-        snapshot_wanted: a follower needs a snapshot that covers at least this index, and this
-            leader has none: take one. 0 if not. Repeated until there is one.
-        committed: entries to apply, consecutive within one life except after snapshots.
-        reads: may be served when their index is applied.
+        snapshot: a snapshot on this server's disk, found at the start or received from the leader.
+            It replaces the state. `committed` continues after it when `Raft.snapshot_restored` was
+            called. If another snapshot comes before that, only the newer one counts.
+        snapshot_wanted: if not 0, take a snapshot that covers at least this index, because a
+            follower needs one. The request is repeated until there is one.
+        committed: entries to apply, consecutive except after a snapshot or a restart.
+        reads: reads that may be served when their index is applied.
         forwarded: proposals of other servers, for this leader to propose.
-        forward_outcomes: of everything that this server had forwarded, one each.
+        forward_outcomes: one outcome for each `forward` of this server.
     """
 
     snapshot: SnapshotMetadata | None = None

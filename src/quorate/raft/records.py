@@ -1,4 +1,4 @@
-"""What the parts of Raft keep about requests under way: records without logic."""
+"""Plain records of the requests that are in flight."""
 
 import msgspec
 
@@ -6,13 +6,13 @@ from quorate.raft.configuration import NodeId
 
 
 class Promise(msgspec.Struct, frozen=True, gc=False):
-    """The state that must be durable before a message is sent in the present term.
+    """The state that must be durable before a message is sent in the current term.
 
     Attributes:
-        write: number of the write that makes term and vote durable.
-        last_index: up to here the log, or a snapshot, is durable. Within the term no such entry is
-            truncated: it came from the only leader of the term, which never deletes entries (§5.3),
-            and whose snapshots are of the same log.
+        write: the number of the write that makes term and vote durable.
+        last_index: the index up to which the log, or a snapshot, is durable. Within the term no
+            such entry is truncated: it came from the only leader of the term, which never deletes
+            entries (§5.3), and whose snapshots are of the same log.
     """
 
     write: int
@@ -23,9 +23,9 @@ class SentAppend(msgspec.Struct, gc=False):
     """One unanswered AppendEntries with entries (or a probe).
 
     Attributes:
-        prev_log_index: of the request.
+        prev_log_index: the index before its first entry.
         expires_at: when it counts as lost.
-        extra_us: the time that a large entry has beyond `append_timeout_us`.
+        extra_us: the time allowed for a large entry beyond `append_timeout_us`.
     """
 
     prev_log_index: int
@@ -50,7 +50,7 @@ Read = LocalRead | RemoteRead
 
 
 class SentReadIndex(msgspec.Struct, gc=False):
-    """The `ReadIndex` request under way. It covers the first `reads` of the waiting ones."""
+    """The `ReadIndex` request in flight. It covers the first `reads` of the waiting ones."""
 
     request_id: int
     reads: int
@@ -59,7 +59,7 @@ class SentReadIndex(msgspec.Struct, gc=False):
 
 
 class SentForward(msgspec.Struct, frozen=True, gc=False):
-    """A `Forward` request under way."""
+    """A `Forward` request in flight."""
 
     ticket: int
     leader: NodeId
@@ -68,12 +68,12 @@ class SentForward(msgspec.Struct, frozen=True, gc=False):
 
 
 class TransferProgress(msgspec.Struct, frozen=True, gc=False):
-    """How far a snapshot is on its way to a follower.
+    """How much of a snapshot a follower has received.
 
     Attributes:
-        index: of the last entry that it covers.
-        offset: everything before it has arrived, as far as known here.
-        size: in bytes.
+        index: the index of the last entry that it covers.
+        offset: the number of bytes known to have arrived.
+        size: the snapshot's size in bytes.
     """
 
     index: int
@@ -82,7 +82,7 @@ class TransferProgress(msgspec.Struct, frozen=True, gc=False):
 
 
 class SentPiece(msgspec.Struct, frozen=True, gc=False):
-    """A request that was sent."""
+    """An `InstallSnapshot` request that was sent."""
 
     id: int
     index: int

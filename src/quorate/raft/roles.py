@@ -12,7 +12,7 @@ class Follower:
 
     Attributes:
         election_deadline: when it stands for election unless it hears from a leader.
-        leader: of the current term, once known.
+        leader: the leader of the current term, once known.
         heard_leader_at: when the leader last sent AppendEntries, in microseconds.
     """
 
@@ -27,8 +27,8 @@ class PreCandidate:
 
     Attributes:
         election_deadline: when it asks again if there is no result.
-        request_ids: of the request to each server.
-        votes: of servers that would vote for it, itself included.
+        request_ids: the id of the request sent to each server.
+        votes: the servers that would vote for it, itself included.
     """
 
     def __init__(self, *, election_deadline: int) -> None:
@@ -44,7 +44,7 @@ class Candidate:
     it could win a term twice: before a crash, and after a crash that forgot the term.
 
     Attributes:
-        is_transfer: the previous leader has told it to stand.
+        is_transfer: whether the previous leader has told it to stand.
     """
 
     def __init__(self, *, election_deadline: int, is_transfer: bool) -> None:

@@ -1,4 +1,4 @@
-"""The state of one Raft server (Figure 2), and all questions about it.
+"""The state of one Raft server (Figure 2), and the read-only queries on it.
 
 Only `core.Raft` changes the state, so this type serves as a read-only view of a server. Times are
 integer microseconds of any monotonic clock.
@@ -33,15 +33,16 @@ class ServerState:
     """The state of one server.
 
     Args:
-        me: id of this server. It stands for election only if it is a voter.
+        me: the id of this server. It stands for election only if it is a voter.
         durable: what its disk holds.
         settings: timeouts and options.
-        rng: for election timeouts.
-        now: the present time.
-        first_request_id: of its requests. No id may repeat, so a server that restarts begins above
-            all ids that it used before.
-        data_ids: a member with this server's id is this very server if its data id is one of these.
-            Otherwise another server has, or had, the same id. None accepts any data id.
+        rng: the source of random election timeouts.
+        now: the current time.
+        first_request_id: the id of its first request. No id may repeat, so a server that restarts
+            begins above all ids that it used before.
+        data_ids: the data ids that identify this server. A member with this server's id must have
+            one of them. Otherwise another server has, or had, the same id. None accepts any data
+            id.
     """
 
     def __init__(
@@ -103,9 +104,9 @@ class ServerState:
 
     @property
     def handles_large_entry(self) -> bool:
-        """Whether a large entry has not reached all servers, as far as it seems.
+        """Whether timeouts are extended because servers may still be busy with a large entry.
 
-        That ends at the latest when this server stands for election.
+        The extension ends at the latest when this server stands for election.
         """
         return self._extension_us > 0
 
@@ -129,7 +130,7 @@ class ServerState:
 
     @property
     def configuration_is_committed(self) -> bool:
-        """Whether that configuration is known to be committed."""
+        """Whether the latest configuration is known to be committed."""
         # A lost snapshot held the members as of its last entry. The configuration that is left may
         # be as old as the data directory.
         return not self._snapshot_is_lost and self._log.configuration_index <= self.commit_index
@@ -188,17 +189,17 @@ class ServerState:
 
     @property
     def last_time_ms(self) -> int:
-        """The cluster time of that entry."""
+        """The cluster time of the last entry."""
         return self._log.last_time_ms
 
     @property
     def last_term(self) -> int:
-        """The term of that entry."""
+        """The term of the last entry."""
         return self._log.last_term
 
     @property
     def durable_index(self) -> int:
-        """Up to which index this server's own disk holds its log."""
+        """The index up to which this server's own disk holds its log."""
         return self._persistence.durable_index
 
     @property
@@ -208,12 +209,12 @@ class ServerState:
 
     @property
     def log_start(self) -> LogStart:
-        """What this server's log begins after."""
+        """The entry after which this server's log begins."""
         return self._log.start
 
     @property
     def log_start_is_durable(self) -> bool:
-        """Whether the log begins there on this server's disk too."""
+        """Whether the log on disk begins at `log_start` too."""
         return self._persistence.log_start_is_durable
 
     @property
@@ -225,7 +226,7 @@ class ServerState:
     def snapshot_is_damaged(self) -> bool:
         """Whether the newest snapshot cannot be read any more, although this server has its state.
 
-        This server has to take another one, which may cover as much.
+        This server has to take another one, which may have the same index.
         """
         return self.snapshot.index > 0 and not self.snapshot_size and not self._snapshot_is_lost
 
@@ -267,8 +268,8 @@ class ServerState:
         """Returns the metadata for a snapshot of the state as of `index`.
 
         Args:
-            index: of an entry after the present snapshot that was returned as committed, or of the
-                snapshot's last entry.
+            index: the index of an entry after the current snapshot that was returned as committed,
+                or of the snapshot's last entry.
         """
         if index == self.snapshot.index:
             return self.snapshot
@@ -278,7 +279,7 @@ class ServerState:
         return SnapshotMetadata(index, entry.term, entry.time_ms, configuration)
 
     def knows_members_at(self, index: int) -> bool:
-        """Whether this server knows any members as of an entry after the present snapshot.
+        """Whether this server knows any members as of an entry after the current snapshot.
 
         A server that joins a cluster knows none before its log reaches the first configuration.
         """
@@ -299,7 +300,7 @@ class ServerState:
         return self._log.slice_bytes(first, max_bytes, last=last)
 
     def has_committed_more_than(self, max_bytes: int, *, after: int) -> bool:
-        """Whether the committed entries after an index, which the log holds, have more bytes."""
+        """Whether the committed entries after an index in the log exceed `max_bytes`."""
         return self._log.has_more_than(max_bytes, first=after + 1, last=self.commit_index)
 
     def entry_at(self, index: int) -> Entry:
@@ -307,7 +308,7 @@ class ServerState:
         return self._log.slice(index, index)[0]
 
     def time_ms(self, now: int) -> int:
-        """Returns the present cluster time; 0 if this server does not know it."""
+        """Returns the current cluster time; 0 if this server does not know it."""
         role = self._role
         if isinstance(role, Leader):
             return role.time_ms(now)
@@ -319,10 +320,10 @@ class ServerState:
         return self._is_abstaining and self._log.last_index == 0
 
     def reached_at(self, time_ms: int) -> int | None:
-        """Returns when cluster time reaches this, if this server leads."""
+        """Returns when cluster time reaches `time_ms`, if this server leads."""
         return self._role.reached_at(time_ms) if isinstance(self._role, Leader) else None
 
-    # ------------------------------------------------------------------ as `core` asks
+    # ------------------------------------------------------------------ queries for `core`
 
     def _may_lead(self) -> bool:
         """Whether this server could lead, and may vote.
@@ -338,7 +339,7 @@ class ServerState:
         return before is not None and self._votes_in(before)
 
     def _votes_in(self, configuration: Configuration) -> bool:
-        """Whether this very server is a voter of a configuration.
+        """Whether this server, with its current data, is a voter of a configuration.
 
         A server that has lost its data and rejoins under its old id gets the log from the
         beginning, with configurations in which its predecessor is a voter.

@@ -5,13 +5,13 @@ import msgspec
 from quorate.protocol.number_fields import convert_numbers
 
 SLOWEST_DISK_BYTES_PER_US = 4
-"""A large entry has this much more time to reach a follower's disk before it counts as lost.
+"""The slowest disk allowed for: a large entry's timeout grows by its size divided by this.
 
-Sent again, it would take even longer.
+Resending the entry too early would only slow it down.
 """
 
 LEAST_HANDLING_BYTES_PER_US = 64
-"""Handling a large entry, a server may be silent for this much longer than an election timeout."""
+"""A large entry extends the election timeout by its size divided by this rate."""
 
 
 SPARE_DELAY_US = 10_000
@@ -25,7 +25,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         election_timeout_us: a server without a leader starts an election after 1 to 2 times this,
             drawn at random. A leader without a majority steps down after it.
         heartbeat_interval_us: the longest silence of a leader towards a follower.
-        append_timeout_us: when an unanswered AppendEntries counts as lost, and at first a piece of
+        append_timeout_us: when an unanswered AppendEntries counts as lost, and at first a chunk of
             a snapshot too. One of more than 8 MiB gets 1 s more for each 4 MB.
         forward_timeout_us: when an unanswered forwarded proposal counts as lost. One of more than 8
             MiB gets 1 s more for each 4 MB. While the leader is slow, the timeout doubles, up to 16
@@ -44,8 +44,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             it, the follower takes no new entries.
         max_held_messages: messages that wait for a write to the disk. Beyond it, the oldest is
             dropped like a lost message.
-        max_chunk_bytes: size of the piece of a snapshot in one InstallSnapshot. One is under way to
-            each follower.
+        max_chunk_bytes: size of the snapshot chunk in one InstallSnapshot. One is in flight to each
+            follower.
         trailing_bytes: size of the entries, with their headers, that stay in the log although a
             snapshot covers them, so that a follower that is a little behind needs no snapshot. A
             node uses a quarter of `max_raft_state`.
@@ -81,7 +81,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def large_entry_bytes(self) -> int:
-        """An entry with more data is the last one on its way to a follower until it is answered."""
+        """The size above which an entry must be acknowledged before further entries are sent."""
         return self.max_appends_in_flight * self.max_append_bytes
 
     def __post_init__(self) -> None:

@@ -12,9 +12,9 @@ class SnapshotMetadata(msgspec.Struct, frozen=True, array_like=True):
     and holds the configuration that the cluster was started with.
 
     Attributes:
-        index: of the last entry covered.
-        term: of that entry.
-        time_ms: cluster time of that entry, in milliseconds.
+        index: the index of the last entry covered.
+        term: the term of that entry.
+        time_ms: the cluster time of that entry, in milliseconds.
         configuration: the members as of that entry.
     """
 
@@ -25,15 +25,15 @@ class SnapshotMetadata(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LogStart(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What the log begins after: its first entry has `index` + 1.
+    """The entry just before the log, whose first entry therefore has `index` + 1.
 
-    A snapshot covers everything up to here. If an older log holds this very entry, the entries
+    A snapshot covers everything up to here. If an older log holds this exact entry, the entries
     after it stay. If not, the snapshot has replaced them all (Raft §7, InstallSnapshot, steps 6 and
     7).
 
     Attributes:
-        index: of the last entry that is not in the log any more.
-        term: of that entry.
+        index: the index of the last entry that is not in the log any more.
+        term: the term of that entry.
     """
 
     index: int

@@ -13,11 +13,11 @@ from quorate.raft.roles import Candidate, PreCandidate
 
 
 class Votes:
-    """Asks for votes, and gives this server's own.
+    """Asks for votes, and casts this server's own.
 
     Args:
         persistence: term, vote and log, on which a vote depends.
-        outbox: takes questions and answers.
+        outbox: sends the requests and answers.
     """
 
     def __init__(self, persistence: Persistence, outbox: Outbox) -> None:
@@ -52,7 +52,7 @@ class Votes:
             self._outbox.send_after(self._persistence.promise_of_vote(), peer, request)
 
     def answer_pre_vote(self, sender: NodeId, question: PreVote, *, is_willing: bool) -> None:
-        """Says whether this server would give its vote. That changes nothing."""
+        """Answers whether this server would grant its vote, without changing any state."""
         granted = (
             question.term > self._persistence.current_term
             and is_willing
@@ -64,7 +64,7 @@ class Votes:
         self._outbox.send_after(self._persistence.promise_of_vote(), sender, answer)
 
     def grants(self, sender: NodeId, request: RequestVote) -> bool:
-        """Whether this server may give its vote."""
+        """Whether this server may grant its vote."""
         # "1. Reply false if term < currentTerm. 2. If votedFor is null or candidateId, and
         # candidate's log is at least as up-to-date as receiver's log, grant vote" (Figure 2).
         return (
@@ -76,7 +76,7 @@ class Votes:
         )
 
     def answer(self, sender: NodeId, request: RequestVote, *, granted: bool, time_ms: int) -> None:
-        """Gives the vote or refuses it. The answer is sent when term and vote are durable."""
+        """Grants or refuses the vote. The answer is sent when term and vote are durable."""
         if granted:
             self._persistence.vote(sender)
         answer = RequestVoteAnswer(request.id, self._persistence.current_term, granted, time_ms)
@@ -92,7 +92,7 @@ class Votes:
 def is_vote_for(
     role: PreCandidate | Candidate, voter: NodeId, answer: RequestVoteAnswer | PreVoteAnswer
 ) -> bool:
-    """Whether this is a vote for the present candidacy: an answer to the question that it asked."""
+    """Whether the answer grants a vote, and belongs to a request of the current candidacy."""
     match role, answer:
         case (PreCandidate(), PreVoteAnswer()) | (Candidate(), RequestVoteAnswer()):
             return answer.vote_granted and role.request_ids.get(voter) == answer.id

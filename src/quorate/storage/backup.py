@@ -31,15 +31,15 @@ class Backup:
     """The archive of the newest snapshot, as a `Readable` for any one thread.
 
     The snapshot stays readable when a newer one replaces it. Opening and all methods raise
-    `StorageError` if it cannot be read. The node can go on.
+    `StorageError` if it cannot be read. The node can continue.
 
     Args:
-        store: has a snapshot.
-        date_s: of the files, in seconds since 1970.
+        store: the data directory, which must have a snapshot.
+        date_s: the modification time of the files, in seconds since 1970.
 
     Attributes:
-        index: of the last entry that the backup covers.
-        size: of the archive, in bytes.
+        index: the index of the last entry that the backup covers.
+        size: the size of the archive, in bytes.
     """
 
     def __init__(self, store: Store, *, date_s: int) -> None:
@@ -84,10 +84,10 @@ class Backup:
 
 
 def _small_files(store: Store) -> dict[str, bytes]:
-    """Returns the files behind the snapshot. The store replaces its values, and changes none."""
+    """Returns the files that follow the snapshot. The store never mutates the values read here."""
     files = {segment_name(1): empty_segment()}
     users = store.users
-    if users is not None:  # else a node would need no login until it has the snapshot's
+    if users is not None:  # else a node would need no login until it has read the snapshot
         files[users_file.FILE_NAME] = users_file.encode_users(users)
     outdated = msgspec.structs.replace(store.identity, is_outdated=True)
     return files | {identity.FILE_NAME: identity.encode_identity(outdated)}

@@ -17,9 +17,9 @@ from quorate.storage.readables import ReadablePart, ReadingStream
 from quorate.storage.snapshot_file import check_snapshot
 
 MAX_FILES = 1000
-"""In the archive; a backup has four."""
+"""The most files that a tar archive may hold; a backup has four."""
 MAX_SMALL_BYTES = 64 * 1024 * 1024
-"""Of each thing that is read at once: a header of the archive, the identity, the users."""
+"""The size limit for anything that is read whole: a tar header, the identity, the users."""
 _COMPRESSIONS = {
     b"\x1f\x8b": "gunzip",
     b"BZh": "bunzip2",
@@ -32,16 +32,16 @@ _MALFORMED = (tarfile.TarError, ValueError, IndexError, OverflowError, Recursion
 
 
 class NoBackupError(StorageError):
-    """A file is no complete backup; the text says what to do."""
+    """A file is not a complete backup; the message says what to do."""
 
 
 class BackupContents(NamedTuple):
     """What a backup holds.
 
     Attributes:
-        cluster_id: of the cluster that it was made of.
+        cluster_id: the id of the cluster that was backed up.
         snapshot: a snapshot file, which was not checked yet.
-        origin: of the cluster.
+        origin: the origin of the cluster.
     """
 
     cluster_id: str
@@ -87,7 +87,7 @@ def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:
         The id of its cluster, and what its snapshot covers.
 
     Raises:
-        NoBackupError: see `read_backup`.
+        NoBackupError: the file is something else, was cut off, or is damaged.
         UnsupportedFormatError: a later release wrote it.
     """
     contents = read_backup(file, location)

@@ -1,8 +1,8 @@
 """Disaster recovery: if a majority is lost for ever, makes a new cluster from one survivor's data.
 
 Raft does not cover this case. Everything in the survivor's log counts as committed from then on, so
-an operator has to know that the other nodes will not come back: what only they had is lost, and
-clusters that are made from two survivors would differ.
+an operator has to know that the other nodes will not come back: entries that only they held are
+lost, and clusters that are made from two survivors would differ.
 
 A crash leaves either the old node or the new one, because of the order of the steps:
 
@@ -36,12 +36,12 @@ class Survivor:
     """What a new cluster would get from a directory.
 
     Attributes:
-        identity: of the directory.
-        last_index: of the last entry of its log.
-        last_term: of that entry. Among several survivors, the one with the greatest (term, index)
-            has everything that a majority of them ever acknowledged.
-        configuration: the latest one in its log.
-        warnings: what an operator should know about the state in which the data were found.
+        identity: the identity of the directory.
+        last_index: the index of the last entry of its log.
+        last_term: the term of that entry. Among several survivors, the one with the greatest (term,
+            index) has everything that a majority of them ever acknowledged.
+        configuration: the latest configuration in its log.
+        warnings: what an operator should know about the state in which the data was found.
     """
 
     identity: Identity
@@ -63,8 +63,8 @@ def examine_survivor(
         member: this node in the new cluster, if it is known; see `make_new_cluster`.
 
     Raises:
-        RecoveryError: the directory belongs to another node, or no cluster, or none with this id,
-            can be made from it.
+        RecoveryError: the directory belongs to another node, or it cannot be made into a cluster
+            with this id.
         StorageError: the directory cannot be read, or is damaged.
     """
     identity = _load_identity_of(disk, node)

@@ -47,7 +47,7 @@ class File(Readable, Protocol):
         ...
 
     def truncate(self, size: int) -> None:
-        """Cuts the file down to `size` bytes, which is at most its present size."""
+        """Cuts the file down to `size` bytes, which is at most its current size."""
         ...
 
     def preallocate(self, size: int, *, is_lazy: bool = False) -> None:
@@ -71,7 +71,7 @@ class Disk(Protocol):
     """A directory of files. A name is a plain file name, without any separator."""
 
     def location(self, name: str) -> str:
-        """The file's name in messages to an operator; that of the directory for an empty name."""
+        """The file's name in messages to an operator; the directory's name if `name` is empty."""
         ...
 
     def names(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""The errors of storage: problems with the data directory. Each text says what an operator can do.
+"""Errors about the data directory. Each message says what an operator can do.
 
 The failed operation is never retried: the node stops before it acknowledges anything that depends
 on it.
@@ -6,7 +6,7 @@ on it.
 
 
 class StorageError(Exception):
-    """The data directory cannot be used, or can be used no further."""
+    """The data directory cannot be used, or can no longer be used."""
 
 
 class CorruptionError(StorageError):
@@ -110,7 +110,7 @@ class DirectoryInUseError(StorageError):
 
 
 class DirectoryAccessError(StorageError):
-    """The operating system refuses an operation for another reason than the disk, such as rights.
+    """The operating system refuses an operation for a reason such as missing permissions.
 
     Args:
         path: the directory or the file.

@@ -1,4 +1,4 @@
-"""Frames: how a record lies in a segment file, and what a damaged one means.
+"""Frames: how a record is laid out in a segment file, and what a damaged one means.
 
 The format, in bytes, all numbers little-endian:
 
@@ -64,9 +64,9 @@ class CleanEnd:
 
 @dataclass(frozen=True, slots=True)
 class TornTail:
-    """At `offset` begins the rest of a frame that was never synced, left by a crash.
+    """The remains of an unsynced frame, left by a crash, begin at `offset`.
 
-    In the last file of the log; in any other file it is damage.
+    This is only possible in the last file of the log; in any other file it is damage.
     """
 
     offset: int
@@ -74,7 +74,7 @@ class TornTail:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """The bytes at `offset` were neither written like this nor left by a crash."""
+    """The bytes at `offset` differ from what was written, and a crash cannot explain that."""
 
     offset: int
     reason: str
@@ -104,7 +104,7 @@ def encode_frame(contents: bytes, *, sequence: int, offset: int) -> bytes:
     Args:
         contents: at most `MAX_CONTENTS` bytes.
         sequence: one more than that of the frame before, also across files.
-        offset: as returned by `frame_offset`.
+        offset: the position in the file, as returned by `frame_offset`.
     """
     assert len(contents) <= MAX_CONTENTS
     fields = _FIELDS.pack(MAGIC, len(contents), sequence, _blank_sectors(contents, offset))
@@ -119,19 +119,19 @@ def encode_large_frame(
     """Encodes a frame with contents in three parts, without copying the long one.
 
     Args:
-        head: before the data.
-        data: at least two sectors long; returned as it is.
-        tail: behind it.
-        sequence: see `encode_frame`.
-        offset: see `encode_frame`.
+        head: the bytes before the data.
+        data: the long part, at least two sectors; it is returned as it is.
+        tail: the bytes after the data.
+        sequence: the frame's number, as for `encode_frame`.
+        offset: the position in the file, as for `encode_frame`.
 
     Returns:
-        The parts of the frame, to be written one behind the other.
+        The parts of the frame, to be written one after the other.
     """
     length = len(head) + len(data) + len(tail)
     assert length <= MAX_CONTENTS
     assert len(data) >= 2 * SECTOR_SIZE
-    # From the first to the last border between sectors in it, the data is looked at as it is.
+    # Between its first and last sector boundary, the data is examined in place.
     first = -(offset + HEADER_SIZE + len(head)) % SECTOR_SIZE
     last = len(data) - (len(data) - first) % SECTOR_SIZE
     blank = (
@@ -148,9 +148,9 @@ def encode_large_frame(
 
 
 def scan_frames(data: bytes) -> FrameScan:
-    """Reads all valid frames at the beginning of a file's `data`, and judges what follows them.
+    """Reads all valid frames at the beginning of a file's `data`, and classifies what follows them.
 
-    The first frame may have any number; the others count on from it.
+    The first frame may have any number; the others must be numbered consecutively.
     """
     frames: list[Frame] = []
     end = 0
@@ -225,7 +225,7 @@ def _read_frame(data: bytes, end: int, sequence: int | None) -> Frame | Tail:
 
 
 def _judge_blank_header(data: bytes, offset: int, sequence: int | None) -> Tail:
-    """What zeros in place of a header at `offset` mean."""
+    """Classifies zeros that stand in place of a header at `offset`."""
     if _is_zero(data, offset, len(data)):
         return CleanEnd(offset)
     # The sector with the header was not written. Later sectors of that frame may have been, since

@@ -1,8 +1,8 @@
 """The identity of a data directory: its cluster and node, and the directories of the peers.
 
 It is one small file, replaced as a whole: a temporary file is written, synced and renamed, then the
-directory is synced. Initialisation writes it last, so a directory is initialised exactly if it has
-this file.
+directory is synced. Initialisation writes it last, so a directory is initialised if and only if it
+has this file.
 
 The file is JSON, so that an operator can read it: `{"checksum":"...","identity":{...}}`, where
 the checksum is the CRC32C of the bytes of the identity's value, in hexadecimal.
@@ -28,9 +28,9 @@ class Foundation(msgspec.Struct, frozen=True, kw_only=True):
     It describes an entry of the log. If the log does not hold that entry yet, it ends right before.
 
     Attributes:
-        index: of the entry.
-        term: of the entry; greater than that of any entry before it.
-        configuration: of the entry; this node is the only member.
+        index: the index of the entry.
+        term: the term of the entry; greater than that of any entry before it.
+        configuration: the entry's configuration; this node is the only member.
     """
 
     index: int
@@ -45,15 +45,15 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         format_version: the version of the file's format.
         cluster_id: the cluster that the node belongs to.
         node: the node's number.
-        data_id: random, made with the directory. A directory that was wiped and initialised again
-            has another one.
-        boot: how often a node was started on this directory.
+        data_id: a random id, created with the directory. A directory that was wiped and initialised
+            again has another one.
+        boot: how many times a node was started on this directory.
         members: the members that the cluster was started with; none if the node joined later.
         peer_data_ids: the latest known `data_id` of each peer, among the members that the cluster
             was started with.
         foundation: how the cluster was made from the data of another one, if it was.
-        origin: of the cluster. It can be replaced while the log is empty, or while it has no
-            identity.
+        origin: the origin of the cluster. It can be replaced while the log is empty, or while it
+            has no identity.
         is_outdated: whether this is a backup, or other nodes have reported that it is not the
             latest directory of its node. No node may run on it then.
     """

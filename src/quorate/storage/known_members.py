@@ -19,11 +19,11 @@ class KnownMembers:
     """The members as of the end of one node's log.
 
     Attributes:
-        last_term: of the last entry. Among a majority of nodes, the one with the greatest (term,
-            index) has every committed entry (Raft §5.4.1).
-        last_index: of that entry.
-        configuration: the latest one in the log or the snapshot, or else the one that the node was
-            started with.
+        last_term: the term of the last entry. Among a majority of nodes, the one with the greatest
+            (term, index) has every committed entry (Raft §5.4.1).
+        last_index: the index of that entry.
+        configuration: the latest configuration in the log or the snapshot, or else the one that the
+            node was started with.
     """
 
     last_term: int

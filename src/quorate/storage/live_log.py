@@ -1,8 +1,8 @@
 """The live log: the part of the log that is still needed, without the data of its entries.
 
-It tells where the log begins and ends, the terms of its entries, how large it is, and which
-segments hold it. `recovery` applies the records that it reads, `wal` those that it writes, so a
-node has the same numbers before and after a restart.
+It tracks where the log begins and ends, the terms of its entries, how large it is, and which
+segments hold it. `recovery` applies the records that it reads, and `wal` applies the records that
+it writes, so a node has the same numbers before and after a restart.
 
 `raft_state_bytes` counts the newest term and vote, and each live entry as if it had a frame of its
 own. Overwritten entries, padding, preallocated space and the grouping of entries into writes do
@@ -38,7 +38,7 @@ class LiveLog:
         self.start = header.start
         self._empty_record_size = _size_without_entries(header.term, header.voted_for)
         # For each live entry: the total size up to its end, which includes `_dropped_size`, the
-        # size of the entries that were live once and lie before the start.
+        # size of the entries that were once live and now lie before the start.
         self._ends = [0] * (header.last_index - header.start.index)
         self._dropped_size = 0
         self._terms = _Runs()
@@ -83,8 +83,8 @@ class LiveLog:
         """Applies the next record of the log.
 
         Args:
-            record: one that does not contradict those before it.
-            encoded_size: its bytes without a frame.
+            record: a record that is consistent with the earlier ones.
+            encoded_size: its size without a frame.
             segment: the number of the segment that holds it.
         """
         if isinstance(record, StartRecord):
@@ -172,4 +172,4 @@ def _size_without_entries(term: int, voted_for: NodeId | None) -> int:
 
 
 _FRAMING_SIZE = HEADER_SIZE + _size_without_entries(0, None)
-"""Bytes that an entry in a frame of its own takes beside its own."""
+"""The overhead, in bytes, of an entry that has a frame to itself."""

@@ -1,4 +1,4 @@
-"""The mark of a data directory with data that differs from that of a majority.
+"""The marker file of a data directory whose data differs from that of a majority.
 
 It is a JSON file of its own, which earlier releases leave alone. Its existence is what counts: a
 damaged or empty file is a mark too, so a full disk does not prevent it.
@@ -33,7 +33,7 @@ def remove_quarantine(disk: Disk) -> None:
 
 
 def warning_of_quarantine(disk: Disk) -> str:
-    """Returns what a reader of the directory has to know; empty if it has no mark."""
+    """Returns a warning for readers of the directory; empty if it has no mark."""
     quarantine = load_quarantine(disk)
     if quarantine is None:
         return ""

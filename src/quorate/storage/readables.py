@@ -1,4 +1,4 @@
-"""Things that can be read like a file."""
+"""Implementations of `Readable`, and an adapter from `Readable` to a Python file."""
 
 import io
 

@@ -10,9 +10,9 @@ Besides the frames themselves (`frames`), this module checks that
 - no segment is missing that holds a live entry. Dead segments are removed oldest first, but a crash
   may bring any of their names back; so segments before a gap in the numbers count as removed.
 
-The first segment found may therefore not be the first one written. Its header tells how far the
-log reached then, though not with which entries. That is right if all of these are overwritten, or
-lie before a later start, by the time that the log ends.
+The first segment found may therefore not be the first one written. Its header records how far the
+log reached at that point, but not the entries. That is acceptable if, by the end of the log, all
+those entries are overwritten or lie before the log's start.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ class LogContents:
         term: the current term.
         voted_for: the vote in that term.
         start: the entry after which the log begins.
-        entries: consecutive, from the one after `start` on.
+        entries: consecutive entries, from the one after `start` on.
     """
 
     term: int
@@ -148,7 +148,7 @@ def _read(disk: Disk, number: int) -> bytes:
 
 
 def _is_headless(data: bytes) -> bool:
-    """Whether the file ends before its first frame, the segment's header, does."""
+    """Whether the file ends inside its first frame, which is the segment's header."""
     if len(data) >= SECTOR_SIZE:
         return False
     scan = scan_frames(data)
@@ -291,7 +291,7 @@ def _contradiction_of_start(live: LiveLog, record: StartRecord) -> str | None:
 def _contradiction_of_write(
     live: LiveLog, record: WriteRecord, start: LogStart, last_index: int
 ) -> str | None:
-    """The same for a write to the log that begins after `start` and ends with `last_index`."""
+    """Like `_contradiction`, for a write to the log after `start` that ends at `last_index`."""
     if record.term < live.term:
         return f"the term goes back from {live.term} to {record.term}"
     if not record.entries:

@@ -46,7 +46,7 @@ class Restart:
     """What a node starts with.
 
     Attributes:
-        state: for the Raft core.
+        state: the state for the Raft core.
         snapshot: the snapshot that it begins with; None if there is none.
         correction: what has to be written to the log to make it agree with `state`; None if it
             does already.
@@ -66,8 +66,8 @@ def open_log(
 
     Args:
         disk: the directory.
-        identity: of that directory.
-        segment_size: bytes of each new segment.
+        identity: the identity of that directory.
+        segment_size: the size of each new segment.
 
     Raises:
         CorruptionError: a file is not what was written. Nothing was changed.
@@ -140,7 +140,7 @@ def _founding_write(
 
 
 def _plan(disk: Disk, log: LogContents, members: Configuration) -> Restart:
-    """Applies the rules above. `members` are those that the cluster was started with."""
+    """Applies the rules above. `members` is the configuration that the cluster was started with."""
     files = named_snapshots(disk)
     beginning = SnapshotMetadata(index=0, term=0, time_ms=0, configuration=members)
     if not files or files[0].end.index < log.start.index:
@@ -191,7 +191,7 @@ def _start_with(
     snapshot: StoredSnapshot | None,
     warnings: tuple[str, ...],
 ) -> Restart:
-    """A start with this snapshot; without one, `metadata` describes the empty state."""
+    """Plans a start with this snapshot; without one, `metadata` describes the empty state."""
     end = LogStart(metadata.index, metadata.term)
     kept = log if log.holds(end) else _empty_log_after(log, end)
     state = DurableState(
@@ -208,7 +208,7 @@ def _start_with(
 def _start_without_snapshot(
     log: LogContents, end: LogStart, members: Configuration, damage: str
 ) -> Restart:
-    """A start after the snapshot that ended with the entry `end` was lost."""
+    """Plans a start after the snapshot that ended with the entry `end` was lost."""
     kept = log if log.holds(end) else _empty_log_after(log, end)
     state = DurableState(
         term=kept.term,
@@ -225,10 +225,10 @@ def _start_without_snapshot(
 
 
 def _empty_log_after(log: LogContents, end: LogStart) -> LogContents:
-    """The log without entries, which begins after `end`; for a log that does not hold that one."""
+    """Returns an empty log that begins after `end`, for a log that lacks that entry."""
     if end.term > log.term:
-        # The snapshot was durable before the term that it came in. This node has not voted in that
-        # term, because a vote would be durable.
+        # The snapshot was durable before the term in which it arrived. This node has not voted in
+        # that term, because a vote would be durable.
         return LogContents(end.term, None, end)
     return LogContents(log.term, log.voted_for, end)
 

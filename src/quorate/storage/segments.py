@@ -24,7 +24,7 @@ DEFAULT_SEGMENT_SIZE = 16 * 1024 * 1024
 MIN_SEGMENT_SIZE = 1024 * 1024
 """The smallest size of a segment, however short the log is kept: each costs several syncs."""
 LARGE_FRAME_BYTES = 256 * 1024
-"""For frames of this mean size, writing zeros first costs more than it saves in their syncs."""
+"""From this average frame size on, writing zeros first costs more than it saves in their syncs."""
 
 SPARE = "wal.spare"
 FRESH = "wal.fresh"
@@ -79,8 +79,8 @@ class Segment:
     """A segment that frames are appended to.
 
     Args:
-        number: its number.
-        file: its file.
+        number: the segment's number.
+        file: the open file.
         end: where its last frame ends.
     """
 

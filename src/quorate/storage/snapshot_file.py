@@ -33,8 +33,10 @@ from quorate.storage.frames import (
 FORMAT_VERSION = 1
 """The version of the format of snapshot files, in each one's header."""
 SYNC_BYTES = 4 * 1024 * 1024
-"""A snapshot is synced each time this many bytes were written, so that no sync takes long: neither
-its last one nor, on many file systems, a sync of the log meanwhile."""
+"""A snapshot is synced each time this many bytes were written.
+
+This keeps its final sync short, and on many file systems also any concurrent sync of the log.
+"""
 _LARGE_SECTION_BYTES = 1024 * 1024
 """A longer section is written without a copy: it may hold most of the data, as one value."""
 
@@ -120,7 +122,7 @@ def read_metadata(file: Readable, location: str) -> SnapshotMetadata:
 def read_sections(file: Readable, location: str) -> Generator[bytes, None, None]:
     """Yields the sections as it reads them.
 
-    Only after the last one it is known that they are one whole snapshot.
+    The snapshot is known to be intact only after the last section has been read.
 
     Raises:
         CorruptionError: the file is not what was written.

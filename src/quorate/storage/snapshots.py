@@ -1,11 +1,11 @@
 """The snapshots of a data directory: the newest one, and unfinished ones.
 
-A snapshot is written under a temporary name: `OWN` if this server takes it, `RECEIVED` if it comes
+A snapshot is written under a temporary name: `OWN` if this node takes it, `RECEIVED` if it comes
 from a leader. When it is complete it is synced, gets its final name, and the directory is synced.
-Only then is it the newest one, and the one before it is removed. So a crash never takes the last
-whole snapshot. It leaves only unfinished files, which the next start removes.
+Only then is it the newest one, and the one before it is removed. So a crash never destroys the last
+complete snapshot. It leaves only unfinished files, which the next start removes.
 
-A snapshot is only replaced by one that covers more. So an index stands for one file, and pieces
+A snapshot is only replaced by one that covers more. So an index stands for one file, and chunks
 that are read by index all come from that file. A snapshot that was found damaged is the exception:
 another one that covers as much may replace it.
 
@@ -43,13 +43,13 @@ _NAME = re.compile(r"(\d{16,})-(\d{8,})\.snapshot")
 
 
 class SnapshotPart(msgspec.Struct, frozen=True):
-    """A part of a snapshot that this server takes of its own state.
+    """A part of a snapshot that this node takes of its own state.
 
     Attributes:
-        metadata: of the whole snapshot, equal in each of its parts.
+        metadata: the metadata of the whole snapshot, equal in each of its parts.
         sections: the next sections, in order.
-        is_first: a new snapshot begins with this part; an unfinished one is discarded.
-        is_last: the snapshot is complete with this part.
+        is_first: whether a new snapshot begins with this part; an unfinished one is discarded.
+        is_last: whether the snapshot is complete with this part.
     """
 
     metadata: SnapshotMetadata
@@ -62,8 +62,8 @@ class StoredSnapshot(msgspec.Struct, frozen=True):
     """A snapshot on the disk.
 
     Attributes:
-        metadata: what it covers.
-        size: bytes of the file. A follower gets the file as it is.
+        metadata: what the snapshot covers.
+        size: the size of the file. A follower gets the file as it is.
     """
 
     metadata: SnapshotMetadata
@@ -138,8 +138,8 @@ class _Incoming(NamedTuple):
 class Snapshots:
     """The snapshots of an open data directory, for one thread at a time.
 
-    It need not be the thread of the log. After a `StorageError` the node has to stop. It can go on
-    only after a `DiskFullError`, and after a `CorruptionError` from `read` or `check`.
+    That need not be the thread of the log. After a `StorageError` the node has to stop. It can
+    continue only after a `DiskFullError`, and after a `CorruptionError` from `read` or `check`.
 
     Args:
         disk: the directory.
@@ -167,11 +167,11 @@ class Snapshots:
         return self._newest.stored if self._newest is not None else None
 
     def write(self, part: SnapshotPart) -> StoredSnapshot | None:
-        """Writes a part of a snapshot that this server takes.
+        """Writes a part of a snapshot that this node takes.
 
         Returns:
-            After the last part the newest snapshot, which is durable: this one, unless one that
-            covers as much has come from the leader meanwhile. None after any other part.
+            After the last part, the newest durable snapshot. That is this one, unless the leader
+            has meanwhile sent one that covers as much. None after any other part.
 
         Raises:
             DiskFullError: there is no space for it, so it was removed. The log and the other
@@ -201,21 +201,21 @@ class Snapshots:
         return self._make_newest(StoredSnapshot(part.metadata, own.writer.size), own.file)
 
     def receive(self, metadata: SnapshotMetadata, size: int, offset: int, data: bytes) -> int:
-        """Writes a piece of a snapshot that a leader sends.
+        """Writes a chunk of a snapshot that a leader sends.
 
-        The first piece always begins a new file, because it may come from another leader, where
-        equal state has other bytes. Any other piece is ignored unless it is the next one. A file
-        that is complete but not a whole, undamaged snapshot is discarded.
+        The first chunk always begins a new file, because it may come from another leader, which
+        encodes the same state in different bytes. Any other chunk is ignored unless it is the next
+        one. A file that is complete but not a whole, undamaged snapshot is discarded.
 
         Args:
             metadata: what the snapshot covers.
-            size: bytes of the whole snapshot.
-            offset: where in it `data` belongs.
-            data: the piece.
+            size: the size of the whole snapshot.
+            offset: the position of `data` in the snapshot.
+            data: the chunk.
 
         Returns:
-            The offset of the next piece. `size`: this snapshot, or one that covers as much, is
-            complete and durable.
+            The offset of the next chunk. It equals `size` if this snapshot, or one that covers as
+            much, is complete and durable.
 
         Raises:
             DiskFullError: there is no space for it, so it was removed. The log and the other
@@ -251,18 +251,18 @@ class Snapshots:
         return size
 
     def read(self, index: int, offset: int, length: int) -> bytes | None:
-        """Reads a piece of the newest snapshot or of the one before it.
+        """Reads a chunk of the newest snapshot or of the one before it.
 
         Args:
             index: the last entry that the snapshot covers.
-            offset: where the piece begins.
+            offset: where the chunk begins.
             length: its size; it is shorter at the end of the snapshot.
 
         Returns:
-            The piece; None if that snapshot was removed.
+            The chunk; None if that snapshot was removed.
 
         Raises:
-            CorruptionError: the file ends too early. The node can go on, as with `check`.
+            CorruptionError: the file ends too early. The node can continue, as with `check`.
         """
         complete = self._complete(index)
         if complete is None:
@@ -281,8 +281,8 @@ class Snapshots:
             index: the last entry that the snapshot covers.
 
         Raises:
-            CorruptionError: the file is not what was written. The node can go on: the state is in
-                memory, and another snapshot can replace this one.
+            CorruptionError: the file is not what was written. The node can continue: the state is
+                in memory, and another snapshot can replace this one.
         """
         complete = self._complete(index)
         if complete is None:
@@ -296,8 +296,8 @@ class Snapshots:
     def sections(self) -> Generator[bytes, None, None]:
         """Yields the sections of the newest snapshot as it reads them.
 
-        All come from one snapshot, even if a newer one is completed meanwhile. Only after the last
-        one it is known that the snapshot is whole.
+        All come from one snapshot, even if a newer one is completed meanwhile. The snapshot is
+        known to be intact only after the last section has been read.
 
         Raises:
             CorruptionError: the file is not what was written.
@@ -341,7 +341,7 @@ class Snapshots:
             self._newest_is_damaged = True
 
     def _covers(self, index: int) -> bool:
-        """Whether the newest snapshot makes one that ends with this entry needless."""
+        """Whether the newest snapshot makes one that ends with this entry redundant."""
         if self._newest is None:
             return False
         newest = self._newest.stored.metadata.index
@@ -364,7 +364,7 @@ class Snapshots:
         try:
             self._disk.sync_directory()
         except DiskFullError as error:
-            # It is not known whether the name is durable, so the node cannot go on as with other
+            # It is not known whether the name is durable, so the node cannot continue as with other
             # shortages of space.
             name = self._disk.location(_final_name(stored.metadata))
             raise DiskFailedError(name, "sync the name of", "no space left") from error
@@ -406,11 +406,11 @@ def _read_and_close(file: File, location: str) -> Generator[bytes, None, None]:
 
 
 def read_chunk(files: Snapshots, chunk: ChunkToSend) -> Envelope | None:
-    """Makes the message with a piece of a snapshot; None if that snapshot was removed.
+    """Makes the message with a chunk of a snapshot; None if that snapshot was removed.
 
     Raises:
         CorruptionError: the snapshot is damaged. That is noticed if the file ends too early, or if
-            the core doubted the snapshot, so that all of it is checked.
+            the chunk is marked `is_doubted`, so that all of it is checked.
     """
     request = chunk.request
     if chunk.is_doubted:
@@ -422,6 +422,6 @@ def read_chunk(files: Snapshots, chunk: ChunkToSend) -> Envelope | None:
 
 
 def write_chunk(files: Snapshots, chunk: ReceivedChunk) -> int:
-    """Writes a piece of a leader's snapshot; see `Snapshots.receive`."""
+    """Writes a chunk of a leader's snapshot; see `Snapshots.receive`."""
     request = chunk.request
     return files.receive(request.snapshot, request.size, request.offset, request.data)

@@ -33,10 +33,10 @@ class Store:
     `snapshots`. Everything else belongs to the thread that opened the store.
 
     Attributes:
-        identity: of the directory; its `boot` includes this start.
-        snapshots: the snapshots.
-        warnings: what an operator should know about the state in which the data were found.
-        users: those that the node has saved last, if any.
+        identity: the identity of the directory; its `boot` includes this start.
+        snapshots: the snapshot files.
+        warnings: what an operator should know about the state in which the data was found.
+        users: the users that the node saved last, if any.
         quarantine: the mark of the directory, if it has one.
     """
 
@@ -71,15 +71,15 @@ class Store:
         members: tuple[Member, ...],
         segment_size: int = DEFAULT_SEGMENT_SIZE,
     ) -> None:
-        """Makes an empty directory the one of a new node. A crash leaves it uninitialised.
+        """Initialises an empty directory for a new node. A crash leaves it uninitialised.
 
         Args:
             disk: the directory.
             cluster_id: the cluster that the node belongs to.
             node: the node's number.
-            data_id: a random text for this directory.
+            data_id: a random id for this directory.
             members: the members that a new cluster starts with; none if the cluster exists.
-            segment_size: bytes of the log's first segment.
+            segment_size: the size of the log's first segment.
 
         Raises:
             IdentityError: the directory belongs to a node, or holds a log or snapshot of one.
@@ -105,13 +105,13 @@ class Store:
 
         Args:
             disk: the directory.
-            segment_size: bytes of each new segment of the log.
+            segment_size: the size of each new segment of the log.
 
         Raises:
             NoDataError: the directory is not initialised.
             CorruptionError: a file is not what was written. It is not raised if only a snapshot
                 is damaged: see `warnings` and `DurableState.snapshot_is_lost`.
-            OutdatedDataError: see `mark_outdated`.
+            OutdatedDataError: the directory is a backup, or was marked by `mark_outdated`.
             UnsupportedFormatError: another version of Quorate wrote it.
         """
         identity = load_identity(disk)
@@ -205,8 +205,8 @@ class Store:
     def mark_outdated(self) -> NoReturn:
         """Marks the directory as outdated, so that no node starts on it again.
 
-        The mark is needed because each start is counted: the next one could have the number of
-        starts of the latest directory, and peers would take this one for it.
+        The mark is needed because each start is counted: the next start could reach the same count
+        as the latest directory, and peers would then mistake this directory for that one.
 
         Raises:
             OutdatedDataError: always.

@@ -1,8 +1,8 @@
 """A copy of the users that a node knew last.
 
 After a start, a node applies its log only when a leader has said how much of it is committed. Until
-then it checks logins by this copy. The file has the CRC32C of the rest in its first four bytes, and
-then the users as in a snapshot. It may be missing: the log and the snapshot have the users too.
+then it checks logins against this copy. The file holds a four-byte CRC32C, followed by the users as
+a snapshot encodes them. It may be missing: the log and the snapshot have the users too.
 """
 
 import msgspec

@@ -1,7 +1,7 @@
 """The write-ahead log: each write of Raft is one frame, made durable by one sync.
 
 The caller appends a write and then syncs it, one call at a time, in a thread if it likes. At most
-one frame is unsynced at any moment; the rule for torn tails in `frames` relies on that.
+one frame is unsynced at any time; the rule for torn tails in `frames` relies on that.
 
 After the first error of the disk, every later call raises that error again and nothing is retried.
 The node has to stop; its next start continues with what the disk holds then.
@@ -37,7 +37,7 @@ _FIRST_HEADER = SegmentHeader(FORMAT_VERSION, 0, None, _BEGINNING, _BEGINNING.in
 
 
 def empty_segment() -> bytes:
-    """Returns the content of the first segment of an empty log, with little room behind it."""
+    """Returns the content of the first segment of an empty log, with little room after it."""
     frame = encode_frame(encode_record(_FIRST_HEADER), sequence=1, offset=0)
     return frame.ljust(SECTOR_SIZE, b"\0")
 
@@ -56,14 +56,14 @@ class WriteAheadLog:
         self._live = log.live
         self._has_unsynced = False
         self._failure: StorageError | None = None
-        # Segments before the first of these two are dead by what is synced; those before the
-        # second are removed.
+        # Segments before `_first_live_segment` were dead at the last sync; those before
+        # `_first_segment` are removed.
         self._first_live_segment = self._live.first_segment or active.number
         self._first_segment = 1
 
     @classmethod
     def create(cls, disk: Disk, *, segment_size: int = DEFAULT_SEGMENT_SIZE) -> None:
-        """Makes an empty log, durably. Takes over what an interrupted attempt left.
+        """Makes an empty log, durably. Reuses whatever an interrupted attempt left.
 
         Raises:
             IdentityError: the directory holds a log that is not empty.
@@ -91,7 +91,7 @@ class WriteAheadLog:
         Args:
             disk: the directory.
             log: what was read from it; `log.live` belongs to the new object from now on.
-            segment_size: bytes of each new segment.
+            segment_size: the size of each new segment.
         """
         return cls(disk, log, _make_durable(disk, log), segment_size=segment_size)
 
@@ -153,8 +153,8 @@ class WriteAheadLog:
         One thread at a time may do this while another one appends and syncs.
 
         Returns:
-            The error if there is no space for it: a reason for a warning, since the node can go on
-            until it needs the segment.
+            The error if there is no space for it: a reason for a warning, since the node can
+            continue until it needs the segment.
         """
         self._raise_failure()
         if self._spare is None:
@@ -214,7 +214,7 @@ class WriteAheadLog:
         return record if write.start is None else StartRecord(start, last_index, record)
 
     def _begin_next_segment(self, length: int) -> None:
-        """Goes on in a new segment with room for a frame with contents of `length` bytes."""
+        """Switches to a new segment with room for a frame with contents of `length` bytes."""
         header = self._live.header()
         size = self._segment_size
         if size_for(header, length) > size:
@@ -248,8 +248,8 @@ def _make_durable(disk: Disk, log: RecoveredLog) -> Segment:
         # The cut is durable before anything is appended, and the file is not extended again, so
         # the torn bytes cannot come back. The next frame goes to a new segment.
         file.truncate(log.torn_at)
-    # The last frame may never have been synced: the process was killed before the sync, or the
-    # sync failed, after which Linux takes the pages for clean. So it is written once more.
+    # The last frame may never have been synced: the process was killed before the sync, or the sync
+    # failed, after which Linux treats the pages as clean. So it is written once more.
     frame = log.last_frame
     file.write_at(
         frame.offset, encode_frame(frame.contents, sequence=frame.sequence, offset=frame.offset)

@@ -17,7 +17,7 @@ from quorate.transfer.records import (
 Words = list[bytes]
 
 STRING_PIECE_BYTES = 1024 * 1024
-"""A longer string grows by `APPEND`, which can make longer values than one argument may have."""
+"""A longer string grows by `APPEND`, which can build a value longer than any single argument."""
 
 
 def obstacle_of(record: KeyRecord) -> str | None:
@@ -39,7 +39,7 @@ def commands_for(record: KeyRecord, *, may_exist: bool) -> list[Words]:
     """Returns the commands for a record without an obstacle.
 
     Each part of a collection ends with the deadline of the key. If the key expires between two
-    parts, the later part makes it anew, and the deadline removes it again.
+    parts, the later part recreates it, and the deadline removes it again.
 
     Args:
         record: a key, or a part of one.
@@ -88,7 +88,7 @@ def expire_fields(key: bytes, deadline_ms: bytes, fields: Words) -> Words:
 
 
 def longest_member(record: KeyRecord) -> bytes:
-    """Returns the longest argument but the key that a record needs."""
+    """Returns the longest argument, other than the key, that a record needs."""
     members: list[bytes] = []
     if isinstance(record, StringRecord):
         return record.value[:STRING_PIECE_BYTES]

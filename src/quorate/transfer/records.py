@@ -17,7 +17,7 @@ PART_BYTES = 256 * 1024
 
 
 class SourceError(Exception):
-    """A source cannot be read; the text says where, why, and what to do."""
+    """A source cannot be read; the message says where, why, and what to do."""
 
 
 class ByteStream(Protocol):
@@ -35,7 +35,7 @@ class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):
         database: its number in the source, where there may be more than 16.
         key: its name.
         deadline_ms: when it expires, in milliseconds since 1970; equal in all records of the key.
-        is_first: whether no record of this key came before.
+        is_first: whether this is the key's first record.
     """
 
     database: int
@@ -109,7 +109,7 @@ Field = tuple[bytes, bytes, int | None]
 
 
 def list_records(head: KeyRecord, elements: Iterable[bytes]) -> Iterator[ListRecord]:
-    """Cuts a list into records; an empty one has none. `head` describes the first."""
+    """Splits a list into records; an empty one has none. `head` describes the first."""
     for part, is_first in _parts(head, elements, len):
         yield ListRecord(
             database=head.database,
@@ -121,7 +121,7 @@ def list_records(head: KeyRecord, elements: Iterable[bytes]) -> Iterator[ListRec
 
 
 def set_records(head: KeyRecord, members: Iterable[bytes]) -> Iterator[SetRecord]:
-    """Cuts a set into records; an empty one has none. `head` describes the first."""
+    """Splits a set into records; an empty one has none. `head` describes the first."""
     for part, is_first in _parts(head, members, len):
         yield SetRecord(
             database=head.database,
@@ -135,7 +135,7 @@ def set_records(head: KeyRecord, members: Iterable[bytes]) -> Iterator[SetRecord
 def sorted_set_records(
     head: KeyRecord, members: Iterable[tuple[bytes, float]]
 ) -> Iterator[SortedSetRecord]:
-    """Cuts a sorted set into records; an empty one has none. `head` describes the first."""
+    """Splits a sorted set into records; an empty one has none. `head` describes the first."""
     for part, is_first in _parts(head, members, lambda member: len(member[0])):
         yield SortedSetRecord(
             database=head.database,
@@ -147,7 +147,7 @@ def sorted_set_records(
 
 
 def hash_records(head: KeyRecord, fields: Iterable[Field]) -> Iterator[HashRecord]:
-    """Cuts a hash into records; an empty one has none. `head` describes the first."""
+    """Splits a hash into records; an empty one has none. `head` describes the first."""
     for part, is_first in _parts(head, fields, lambda field: len(field[0]) + len(field[1])):
         yield HashRecord(
             database=head.database,

@@ -1,4 +1,4 @@
-"""What a Redis sends to a replica after its snapshot: commands, with `SELECT` and `MULTI`."""
+"""What Redis sends to a replica after its snapshot: commands, with `SELECT` and `MULTI`."""
 
 import hiredis
 import msgspec
@@ -13,7 +13,7 @@ _WORDS_PER_COMMAND = 8  # the most that translation and counting add to the doub
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
-    """A command, or the commands of a transaction, each with its database and in capitals."""
+    """A command or a transaction; each command has its database and an upper-case name."""
 
     commands: list[tuple[int, Words]]
 
@@ -24,8 +24,8 @@ class ChangeParser:
     A transaction that would not fit into one request comes in several steps.
 
     Args:
-        offset: of the stream at the snapshot.
-        database: that is selected there.
+        offset: the stream's offset at the snapshot.
+        database: the database that is selected at that offset.
 
     Attributes:
         offset: where the last complete command outside a transaction ends.
@@ -39,10 +39,10 @@ class ChangeParser:
         self._words = self._bytes = 0
 
     def receive(self, data: bytes) -> list[Step]:
-        """Takes in bytes, and returns the steps that they complete.
+        """Consumes bytes, and returns the steps that they complete.
 
         Raises:
-            SourceError: the bytes are no commands.
+            SourceError: the bytes are not commands.
         """
         self._reader.feed(data)
         steps: list[Step] = []

@@ -1,7 +1,7 @@
 """The keys, libraries and scripts in a snapshot, as records, without restoring the whole of it.
 
 One section is in memory at a time, and one whole hash: the deadlines of its fields follow all its
-fields. Users, sessions and `maxmemory` are passed over.
+fields. Users, sessions and `maxmemory` are skipped.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -53,11 +53,11 @@ class _Part(NamedTuple):
 
 
 def records_of(sections: Iterator[bytes]) -> Generator[Record, None, None]:
-    """Yields what existed at the moment of a snapshot; expired keys and fields are left out.
+    """Yields what existed when a snapshot was taken; expired keys and fields are left out.
 
     Args:
-        sections: of a file (`read_sections`), or of `ReplicatedState.snapshot`. All are taken, so
-            a check at their end is made. Their errors pass through.
+        sections: the sections of a file (`read_sections`) or of `ReplicatedState.snapshot`. All are
+            consumed, so any check at their end runs. Their errors pass through.
 
     Raises:
         SourceError: they are not one whole snapshot, or need a later release.

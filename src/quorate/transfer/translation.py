@@ -1,7 +1,8 @@
-"""Decides what a command in the replication stream of a Redis becomes in a cluster.
+"""Decides what a command in the replication stream of Redis becomes in a cluster.
 
 A command is repeated only if it is known to give the same bytes in both. For any other, the keys
-that it has written are fetched anew. So a command of a later Redis costs time, and is never wrong.
+that it has written are fetched again. So a command from a later Redis costs time, but is never
+wrong.
 
 Redis sends a command only if it has changed something, and sends the effect of a random or blocking
 one. Conditions are removed here: they were met, and a cluster has other deadlines during an import.
@@ -17,14 +18,14 @@ Key = tuple[int, bytes]
 
 MAX_WORDS = 90_000
 MAX_BYTES = 32 * 1024 * 1024
-"""Of a command or a transaction. With its batch around it, it is still one request."""
+"""The limits of a command or transaction, low enough that its batch still fits into one request."""
 
 WITHOUT_EFFECT = frozenset(b"PING PUBLISH REPLCONF SCRIPT SPUBLISH".split())
 SCRIPTS = frozenset(b"EVAL EVALSHA FCALL".split())
 """Before release 7, Redis can be set up to send a script instead of its writes."""
 ON_DATABASES = frozenset(b"FLUSHALL FLUSHDB SWAPDB".split())
 ANSWER_ONE = frozenset(b"COPY MOVE PEXPIREAT RENAMENX".split())
-"""These have changed something in the source, so the answer 0 shows a difference."""
+"""These have changed something in the source, so a reply of 0 reveals a difference."""
 
 # Not among these: HyperLogLogs (their bytes depend on settings and on a cached count), sums of
 # scores and distances (rounding), and what has an order that Redis does not define.
@@ -39,7 +40,7 @@ _REPEATED = frozenset(
 _KEY_POSITIONS = dict.fromkeys(
     b"HSETEX RESTORE RESTORE-ASKING XACK XADD XCLAIM XDEL XSETID XTRIM".split(), 1
 ) | {b"XGROUP": 2}
-"""Frequent commands that Quorate lacks. For others the source is asked."""
+"""Key positions of common commands that Quorate lacks. For other commands the source is asked."""
 _CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
 
 
@@ -50,8 +51,8 @@ def size_of(arguments: Words) -> int:
 def translate(words: Words) -> list[Words] | None:
     """Returns the commands with the same effect; None if the written keys have to be fetched.
 
-    The name of the command is in capitals. In the result, a deadline appears only in
-    `SET key value PXAT ms`, `PEXPIREAT key ms` and `HPEXPIREAT key ms FIELDS ...`.
+    The command's name is in upper case. In the result, a deadline appears only in these three
+    forms: `SET key value PXAT ms`, `PEXPIREAT key ms` and `HPEXPIREAT key ms FIELDS ...`.
     """
     if len(words) > MAX_WORDS or size_of(words) > MAX_BYTES:
         return None

@@ -1,1 +1,1 @@
-"""Connections as bytes: RESP with clients (`resp_*`), frames between servers (`peer_*`)."""
+"""Connections as bytes: RESP with clients (`resp_*`), frames between nodes (`peer_*`)."""

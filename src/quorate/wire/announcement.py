@@ -1,15 +1,15 @@
-"""What this release announces to other servers, so that old and new releases work together.
+"""What this release announces to other nodes, so that old and new releases work together.
 
-- Its *levels* are the feature levels that it knows (`protocol.levels`). Servers without a common
+- Its *levels* are the feature levels that it knows (`protocol.levels`). Nodes without a common
   level refuse each other.
 - A *draft* is a level that is not released yet. Its rules may still change, so it has a number that
   rises with each change. Two drafts of one level count as two different levels.
-- A *feature* is the name of an extension of the protocol between servers: another kind of frame or
-  message, or a field that must not be ignored. **It is used only towards a server that has
-  announced it** (`PeerConnection.hello`). A feature never changes what an entry does, and its name
-  never changes its meaning.
+- A *feature* is the name of an extension of the protocol between nodes: another kind of frame or
+  message, or a field that must not be ignored. **It is used only towards a node that has announced
+  it** (`PeerConnection.hello`). A feature never changes what an entry does, and its name never
+  changes its meaning.
 
-Commit 1ef8e93, the first release, announces nothing: it knows level 1 and no feature.
+Release 0.1.0 announces nothing: it knows level 1 and no feature.
 """
 
 from typing import Annotated
@@ -20,7 +20,7 @@ _Level = Annotated[int, msgspec.Meta(ge=1)]
 
 
 class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The levels that a server knows.
+    """The levels that a node knows.
 
     Attributes:
         lowest: the first of them.
@@ -60,13 +60,13 @@ def describe_rules(level: int, draft: int) -> str:
 
 
 UNANNOUNCED_LEVELS = Levels(1, 1)
-"""The levels of a server that announces none."""
+"""The levels of a node that announces none."""
 
 LEVELS = Levels(1, 7, draft=3)
 """The levels of this release. Raise `draft` with each change of what an entry does at level 7."""
 
 PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)
-"""What a server announces with `--preview-level`."""
+"""What a node announces with `--preview-level`."""
 
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""

@@ -1,7 +1,7 @@
-"""How one server reads the clock of another, with the feature `CLOCKS`.
+"""How one node reads the clock of another, with the feature `CLOCKS`.
 
 The answer comes on the connection of the question, and repeats the time of the question. So the
-asking server knows how old the answer is at most, whatever has delayed it.
+asking node has an upper bound on the answer's age, whatever has delayed it.
 """
 
 from typing import Annotated
@@ -15,7 +15,7 @@ _Time = Annotated[int, msgspec.Meta(ge=0, le=MAX_TIME_MS)]
 
 
 class ClockQuestion(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """What does your clock show? `asked_at` is the `now` of the sender."""
+    """Asks for the receiver's wall clock. `asked_at` is the `now` of the sender."""
 
     asked_at: _Time
 
@@ -24,9 +24,9 @@ class ClockAnswer(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The answer to `ClockQuestion`.
 
     Attributes:
-        asked_at: as in the question.
-        clock_ms: what the clock of the answering server shows, in milliseconds since 1970.
-        date_ms: the cluster's date, if that server leads and knows it; else 0.
+        asked_at: copied from the question.
+        clock_ms: the answering node's wall clock, in milliseconds since 1970.
+        date_ms: the cluster's Unix time, if that node leads and knows it; else 0.
     """
 
     asked_at: _Time

@@ -1,4 +1,4 @@
-"""Which cluster a node belongs to, as it tells clients: the reply to `QUORATE.IDENTITY`."""
+"""Which cluster a node belongs to, as reported to clients: the reply to `QUORATE.IDENTITY`."""
 
 import msgspec
 
@@ -7,7 +7,7 @@ from quorate.protocol.predecessor import Predecessor
 
 IDENTITY_COMMAND = b"QUORATE.IDENTITY"
 CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")
-"""Each is for nodes that refuse the one before. Those of earlier releases tell only the name."""
+"""Tried in order, until a node accepts one. Nodes of earlier releases report only the name."""
 _SHOWN_DIGITS = 8
 
 
@@ -16,9 +16,10 @@ class ClusterIdentity(msgspec.Struct, frozen=True):
 
     Attributes:
         cluster_id: the name that the operator gave it.
-        identity: see `codec.origin`; empty if the cluster has none, or the node does not know it.
-        is_always_known: whether every node of the cluster that has data tells the identity. If not,
-            a node with this name and no identity may belong to the cluster.
+        identity: the hash described in `codec.origin`; empty if the cluster has none, or the node
+            does not know it.
+        is_always_known: whether every node of the cluster that has data reports the identity. If
+            not, a node with this name and no identity may belong to the cluster.
         predecessors: the clusters that it was restored or recovered from.
     """
 
@@ -28,7 +29,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True):
     predecessors: tuple[Predecessor, ...] = ()
 
     def matches(self, other: "ClusterIdentity") -> bool:
-        """Whether both describe one cluster, which may have got its identity in between."""
+        """Whether both describe one cluster, which may have gained its identity in between."""
         if self.cluster_id != other.cluster_id:
             return False
         if self.identity and other.identity:

@@ -12,7 +12,7 @@ class ProtocolError(Exception):
 
     Attributes:
         requests: the complete requests that arrived before the error in the same bytes. They are
-            answered before the error is. Always empty for replies.
+            answered before the error is sent. Always empty for replies.
     """
 
     def __init__(self, text: str, requests: list[list[bytes]] | None = None) -> None:
@@ -33,16 +33,16 @@ class TooLargeError(ProtocolError):
 
 
 class PeerProtocolError(Exception):
-    """Another server broke the protocol between servers; the text says which server and how."""
+    """Another node broke the protocol between nodes; the error text says which node and how."""
 
 
 class PeerRefusedError(PeerProtocolError):
-    """Another server refuses to talk to this one; the text has its reason.
+    """Another node refuses to talk to this one; the error text has its reason.
 
     Attributes:
-        was_removed: whether the reason is that this server was removed from the cluster.
+        was_removed: whether the reason is that this node was removed from the cluster.
         is_outdated: whether the reason is that a later data directory of this node exists.
-        has_data: whether the other server has an entry or a snapshot.
+        has_data: whether the other node has an entry or a snapshot.
     """
 
     def __init__(

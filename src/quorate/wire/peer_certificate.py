@@ -1,4 +1,4 @@
-"""Which node a certificate proves, once TLS has shown that a trusted authority has signed it.
+"""Which node a certificate proves, once TLS has shown that a trusted CA has signed it.
 
 A certificate with a URI `quorate://CLUSTER/NODE` proves that node and no other. Any other
 certificate proves a node if it holds the host of that node's peer address. The address has to come
@@ -20,8 +20,8 @@ class Serial(msgspec.Struct, frozen=True):
     """Names a certificate in a list of revocations.
 
     Attributes:
-        issuer: the values in the name of its authority.
-        number: unique for that authority.
+        issuer: the values in the name of its certificate authority.
+        number: the serial number, unique for that authority.
     """
 
     issuer: frozenset[str]
@@ -32,10 +32,10 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     """The alternative names of a verified certificate. Its subject does not count (RFC 9525 §2).
 
     Attributes:
-        uris: of any scheme.
-        names: of hosts; the first label may be `*`.
-        addresses: IPv4 and IPv6.
-        serial: by which it is revoked.
+        uris: the URIs, of any scheme.
+        names: the host names; the first label may be `*`.
+        addresses: the IPv4 and IPv6 addresses.
+        serial: what identifies it in a revocation list.
     """
 
     uris: tuple[str, ...] = ()
@@ -49,7 +49,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(uri for uri in self.uris if uri.lower().startswith(_SCHEME))
 
     def holds_host(self, host: str) -> bool:
-        """Tells whether it is valid for a name or an IP address."""
+        """Whether it is valid for a name or an IP address."""
         address = _ip_address(host)
         if address is not None:
             return address in map(_ip_address, self.addresses)
@@ -72,10 +72,10 @@ def why_unproven(
     """Returns why a certificate does not prove a node; None if it does.
 
     Args:
-        certificate: of the server that claims to be the node.
-        cluster_id: the cluster.
-        node: the node.
-        hosts: of the node's peer addresses; none if it is not known as a member.
+        certificate: the certificate that the peer has presented.
+        cluster_id: the id of the cluster.
+        node: the node id that the peer claims.
+        hosts: the hosts in the node's peer addresses; none if it is not known as a member.
     """
     uri = node_uri(cluster_id, node)
     held = certificate.node_uris

@@ -1,4 +1,4 @@
-"""Frames between servers: their boundaries and their checksums.
+"""Frames between nodes: their boundaries and their checksums.
 
 A frame is a header (length of the body, CRC32C over kind and body, kind; big-endian) and a body.
 This module does not know what a body means.
@@ -14,7 +14,7 @@ _HEADER: Final = struct.Struct(">IIB")
 
 
 class FrameError(ValueError):
-    """The bytes are not a valid frame; the text says why."""
+    """The bytes are not a valid frame; the error text says why."""
 
 
 class FrameKind(enum.IntEnum):

@@ -1,8 +1,8 @@
-"""What servers say of themselves when a connection begins, and which of them are refused.
+"""The hello that opens a connection between nodes, and the rules for refusing a peer.
 
-Servers of two releases must be able to talk, or to tell each other that they are incompatible. So
+Nodes of two releases must be able to talk, or to tell each other that they are incompatible. So
 `Hello` and `PeerRefusal`, and the frames around them, change only by fields appended at the end,
-which older servers ignore.
+which older nodes ignore.
 """
 
 from typing import Annotated
@@ -37,25 +37,25 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         sender: the sender's node id.
         to: the node to which the sender has connected; None from the side that has accepted.
         data_id: the id of the sender's data directory.
-        boot: how often the sender has been started on that directory.
+        boot: how many times the sender has been started on that directory.
         client_address: where the sender serves clients, `HOST:PORT`.
-        peer_address: where the sender listens for other servers, `HOST:PORT`. They connect there,
+        peer_address: where the sender listens for other nodes, `HOST:PORT`. They connect there,
             whatever the members' list says.
         member_since: the index of the latest configuration that the sender knows to be committed,
             or of the snapshot that holds it, if the sender is a member in it with this data
-            directory; else 0. A removed directory never comes back. So what an earlier
-            configuration says about this one is out of date.
-        life: a random text for the sender's process.
-        has_joined: the sender's data directory was made after the cluster began.
-        levels: what the sender knows of entries; see `announcement`.
+            directory; else 0. A removed directory never comes back. So whatever an earlier
+            configuration says about this directory is out of date.
+        life: a random id for the sender's process.
+        has_joined: whether the sender's data directory was made after the cluster began.
+        levels: the feature levels that the sender knows; see `announcement`.
         features: the names of the protocol extensions that the sender knows. Messages and fields
             of other extensions must not be sent to it.
         first_term: the sender's term when its process started; None if unknown.
         first_index: the last index of its log then; None if unknown.
-        date_ms: what its clock shows, in milliseconds since 1970; 0 from an earlier release.
+        date_ms: its wall clock, in milliseconds since 1970; 0 from an earlier release.
         memory_bytes: the memory that its process may use; 0 if unknown.
         has_data: whether it has an entry or a snapshot; None from an earlier release.
-        origin: of its cluster. Without data, the sender may still change it
+        origin: the origin of its cluster. Without data, the sender may still change it
             (`node.cluster.founding`).
     """
 
@@ -81,19 +81,19 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
 
     @property
     def shows_data(self) -> bool:
-        """Whether the sender has data, as far as the hello of any release tells."""
+        """Whether the sender has data, as far as a hello of any release shows."""
         return bool(self.has_data or self.first_index or self.member_since)
 
 
 class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last frame to a server that is not accepted.
+    """The last frame to a node that is not accepted.
 
     Attributes:
-        reason: what is wrong and what to do, for the log of the refused server.
-        was_removed: the refused server was removed from the cluster.
-        is_outdated: its data directory is not the latest of its node, so it must never run on that
-            directory again.
-        has_data: the refusing server has an entry or a snapshot.
+        reason: what is wrong and what to do, for the log of the refused node.
+        was_removed: whether the refused node was removed from the cluster.
+        is_outdated: whether its data directory is not the latest of its node, so it must never run
+            on that directory again.
+        has_data: whether the refusing node has an entry or a snapshot.
     """
 
     reason: str
@@ -125,7 +125,7 @@ def decode_hello(body: bytes) -> Hello:
 
 
 def encode_refusal(refusal: PeerRefusal) -> bytes:
-    """Returns the refusal as the body of a frame, which cuts a long reason short."""
+    """Returns the refusal as the body of a frame; a long reason is truncated."""
     reason = refusal.reason[:_MAX_REASON_CHARACTERS]
     return _encoder.encode(msgspec.structs.replace(refusal, reason=reason))
 
@@ -143,28 +143,28 @@ def decode_refusal(body: bytes) -> PeerRefusal:
 
 
 def was_removed(theirs: Hello, membership: Membership) -> bool:
-    """Tells whether the removal of the sender's data directory is committed."""
+    """Whether the removal of the sender's data directory is committed."""
     committed = membership.committed
     return committed is not None and theirs.data_id in committed.removed
 
 
 def is_outdated(theirs: Hello, previous: Hello | None, acknowledged: Acknowledged | None) -> bool:
-    """Tells whether the sender runs on an older copy of its node's data, such as a backup.
+    """Whether the sender runs on an older copy of its node's data, such as a backup.
 
-    Such a server may have forgotten votes and acknowledged entries, so Raft is not safe with it.
-    Two signs give it away:
+    Such a process may have forgotten votes and acknowledged entries, so Raft is not safe with it.
+    There are two signs of an old copy:
 
     - The directory counts its starts. A process that starts later on the same data has a greater
       number.
     - A copy that was made while the node ran has a greater number too. But it lacks entries that
-      the node has acknowledged to the leader in the present term. Entries acknowledged to an
+      the node has acknowledged to the leader in the current term. Entries acknowledged to an
       earlier leader are on a majority without this node, once the present leader has committed an
       entry while the node was down.
 
     Args:
-        theirs: the hello of the server.
+        theirs: the peer's hello.
         previous: the last hello of its node that this process has accepted, if any.
-        acknowledged: what its node has acknowledged to this server, if this one leads.
+        acknowledged: what the peer's node has acknowledged to this node, if this node leads.
     """
     if previous is None or previous.data_id != theirs.data_id or previous.life == theirs.life:
         return False
@@ -185,14 +185,15 @@ def member_since(data_id: str, node: NodeId, membership: Membership) -> int:
 def _is_of_other_founding(
     mine: Hello, theirs: Hello, membership: Membership, remembered_data_id: str | None
 ) -> bool:
-    """Tells whether two servers have the data of two clusters that were founded under one id."""
+    """Whether two nodes have the data of two clusters that were founded under one id."""
     origin = mine.origin
     if not (mine.has_data and theirs.shows_data and origin.identity):
         return False
     if theirs.origin.identity:
         return theirs.origin.identity != origin.identity
-    # Data without an identity are older than a cluster that was founded with one, unless a node of
-    # an earlier release has got them there. Such nodes may join a cluster made from old data.
+    # Data without an identity predates a cluster that was founded with one, unless a node of an
+    # earlier release received the data in that cluster. Such nodes may join a cluster made from old
+    # data.
     if not origin.founders or (origin.predecessors and mine.levels.lowest < Since.CLUSTER_IDENTITY):
         return False
     member = membership.configuration.member(theirs.sender)
@@ -210,17 +211,17 @@ def refuse_reason(
     is_second: bool,
     acknowledged: Acknowledged | None = None,
 ) -> str | None:
-    """Returns why this node refuses another server; None if it accepts it.
+    """Returns why this node refuses a peer; None if it accepts the peer.
 
     The text is for the operators of both nodes: it goes into this node's log and, as a
     `PeerRefusal`, into the other one's.
 
-    A server that is no member is accepted, because this node's list of members may be old. Refused
-    are a server whose data directory was removed from the cluster, and one with another data
-    directory than the member has: it has lost its data, and with that its votes. A member that the
-    cluster was started with may have no data id in the list yet; a server that joined later is not
-    that member. But if the other server knows a later committed configuration in which it is a
-    member with its directory, then this node's list is out of date, and the server is accepted.
+    A non-member is accepted, because this node's list of members may be old. A peer is refused if
+    its data directory was removed from the cluster. It is also refused if its directory differs
+    from the member's, because it has then lost its data and its votes. A member that the cluster
+    was started with may have no data id in the list yet; a node that joined later is not that
+    member. But if the peer knows a later committed configuration in which it is a member with its
+    directory, then this node's list is out of date, and the peer is accepted.
 
     Args:
         mine: this node's hello on the connection.
@@ -229,7 +230,8 @@ def refuse_reason(
         remembered_data_id: the data directory that this node remembers of `theirs.sender`, if the
             cluster was started with that node.
         previous: the last hello of `theirs.sender` that this process has accepted, if any.
-        is_second: the process that sent `theirs` was seen to run beside the one of `previous`.
+        is_second: whether the process that sent `theirs` was seen running at the same time as the
+            one that sent `previous`.
         acknowledged: what `theirs.sender` has acknowledged to this node, if this node leads.
     """
     me, they = mine.sender, theirs.sender
@@ -259,7 +261,7 @@ def refuse_reason(
         and previous.data_id != theirs.data_id
         and previous.member_since > max(theirs.member_since, membership.committed_index)
     ):
-        # Or else the two would end each other's connections for ever.
+        # Otherwise the two would end each other's connections for ever.
         return f"node {they} was replaced, and another one has its number by now: stop it"
     if theirs.member_since > membership.committed_index:
         # Configurations here that are not committed don't count. They follow one that is out of
@@ -288,7 +290,7 @@ def refuse_reason(
 
 
 def _address_reason(mine: Hello, theirs: Hello) -> str | None:
-    """Returns why a connection is refused that has reached the wrong server."""
+    """Returns the reason for refusing a connection that has reached the wrong node."""
     me, they = mine.sender, theirs.sender
     if they == me:
         return (
@@ -322,7 +324,7 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
 
 
 def _level_reason(mine: Hello, theirs: Hello) -> str | None:
-    """Returns why two servers are refused that have no level in common."""
+    """Returns the reason for refusing a peer that shares no feature level with this node."""
     other, raised = sorted((mine, theirs), key=lambda hello: (hello.levels.lowest, hello.sender))
     level = raised.levels.lowest
     if level <= mine.levels.latest_shared(theirs.levels):
@@ -343,7 +345,7 @@ def _level_reason(mine: Hello, theirs: Hello) -> str | None:
 def _copy_reason(
     theirs: Hello, previous: Hello | None, acknowledged: Acknowledged | None, *, is_second: bool
 ) -> str | None:
-    """Returns why a server is refused that runs on a copy of its node's data directory."""
+    """Returns the reason for refusing a peer that runs on a copy of its node's data directory."""
     node = theirs.sender
     if is_outdated(theirs, previous, acknowledged):
         return (

@@ -1,8 +1,8 @@
-"""A connection between two servers: bytes to messages, and messages to bytes.
+"""A connection between two nodes: bytes to messages, and messages to bytes.
 
 Each side begins with `MAGIC` and a `Hello`; then messages follow in frames. Messages that arrive
-before this server has accepted the other side are held back, so that no message from an unknown
-server, or from one that has lost its data, is taken for a member's.
+before this node has accepted the other side are held back, so that no message from an unknown node,
+or from one that has lost its data, is mistaken for a member's.
 
                  hello arrives          accept()
     AWAITING_HELLO -------> AWAITING_VERDICT -----> OPEN
@@ -39,10 +39,10 @@ from quorate.wire.pieces import LARGE_MESSAGE_BYTES, PieceReceiver, PieceSender
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 MAGIC = b"QUORATE\n"
-"""The first bytes in each direction; they tell a server of Quorate from any other program."""
+"""The first bytes in each direction; they distinguish a Quorate node from any other program."""
 
 TLS_FIRST_BYTE = b"\x16"
-"""The type of a handshake's records (RFC 8446 §5.1). No plain client or server begins with it."""
+"""The type of a handshake's records (RFC 8446 §5.1). No plaintext client or peer begins with it."""
 
 DEFAULT_MAX_FRAME_BYTES = LARGEST_REQUEST_BYTES + 1024 * 1024
 """An entry with the largest request fits in one message."""
@@ -56,24 +56,24 @@ class _State(enum.Enum):
 
 
 class PeerConnection:
-    """One end of a connection between servers.
+    """One end of a connection between nodes.
 
     The side that connects sends `greet()` at once; the other side sends its own when it accepts.
     When `hello` is set, each side either calls `accept()`, or sends `refuse(reason)` and closes.
     After a `PeerProtocolError` the connection has to be closed; later bytes are ignored.
 
     Attributes:
-        clock_message: the latest one that has arrived; its reader sets this to None.
+        clock_message: the latest clock message that has arrived; the caller resets it to None.
     """
 
     def __init__(self, mine: Hello, *, max_frame_bytes: int = DEFAULT_MAX_FRAME_BYTES) -> None:
         """Begins in the state `AWAITING_HELLO`.
 
         Args:
-            mine: this server's hello.
-            max_frame_bytes: of one message, in either direction. A longer message is refused as
-                soon as its header has arrived. It also bounds the bytes that are held back until
-                the other side is accepted.
+            mine: this node's hello.
+            max_frame_bytes: the size limit for one message, in either direction. A longer message
+                is refused as soon as its header has arrived. It also bounds the bytes that are held
+                back until the other side is accepted.
         """
         self.clock_message: ClockMessage | None = None
         self._mine = mine
@@ -109,7 +109,7 @@ class PeerConnection:
             The messages that were held back.
 
         Raises:
-            PeerProtocolError: as `receive`.
+            PeerProtocolError: a held-back frame breaks the protocol, or is a refusal.
         """
         assert self._state is _State.AWAITING_VERDICT
         self._state = _State.OPEN
@@ -118,10 +118,10 @@ class PeerConnection:
         return self.receive(b"")
 
     def refuse(self, reason: str, *, was_removed: bool = False, is_outdated: bool = False) -> bytes:
-        """Returns the last bytes to send to a server that is not accepted.
+        """Returns the last bytes to send to a node that is not accepted.
 
         Args:
-            reason: for the other server's log.
+            reason: the text for the other node's log.
             was_removed: whether the reason is that it was removed from the cluster.
             is_outdated: whether the reason is that a later data directory of its node exists.
         """
@@ -131,9 +131,9 @@ class PeerConnection:
         return magic + encode_frame(FrameKind.REFUSAL, encode_refusal(refusal))
 
     def dismiss(self, reason: str) -> bytes:
-        """Returns the bytes that tell an accepted server that it was removed from the cluster.
+        """Returns the bytes that tell an accepted node that it was removed from the cluster.
 
-        The other server then stops sending; messages that it sent before still arrive.
+        The other node then stops sending; messages that it sent before still arrive.
         """
         assert self._accepted
         return encode_frame(
@@ -141,13 +141,13 @@ class PeerConnection:
         )
 
     def send(self, messages: Iterable[PeerMessage], now: int) -> bytes:
-        """Encodes messages to a server that was accepted.
+        """Encodes messages to a node that was accepted.
 
         Large messages are sent in pieces if the other side supports that. They arrive in order, but
         small messages may overtake them.
 
         Args:
-            messages: in order.
+            messages: the messages, in order.
             now: microseconds of a monotonic clock.
 
         Returns:
@@ -177,7 +177,7 @@ class PeerConnection:
         return b"".join(frames)
 
     def send_clock_message(self, message: ClockMessage) -> bytes:
-        """Encodes a message to a server that was accepted; nothing if it lacks the feature."""
+        """Encodes a message to a node that was accepted; nothing if it lacks the feature."""
         assert self._theirs is not None, "it was accepted"
         if CLOCKS not in self._theirs.features:
             return b""
@@ -186,7 +186,7 @@ class PeerConnection:
     def _enter_term(self, term: int) -> None:
         """Drops unsent large messages of older terms.
 
-        The other server would refuse their entries, and no longer waits for their proposals and
+        The other node would refuse their entries, and no longer waits for their proposals and
         answers.
         """
         self._newest_term = term
@@ -227,13 +227,13 @@ class PeerConnection:
         return self._large.waiting_bytes
 
     def receive(self, data: bytes) -> list[PeerMessage]:
-        """Takes in bytes and returns the messages that they complete.
+        """Consumes bytes and returns the messages that they complete.
 
         Returns none before `accept()`: check `hello` after each call until it is set. After
         `accept()`, send the bytes of `take_output` after each call.
 
         Raises:
-            PeerRefusedError: the other side refuses this server; the text has its reason.
+            PeerRefusedError: the other side refuses this node; the error text has its reason.
             PeerProtocolError: the other side broke the protocol. Messages that came before that
                 in `data` are lost, which Raft tolerates.
         """
@@ -261,7 +261,7 @@ class PeerConnection:
         return "a stranger"
 
     def _without_magic(self, data: bytes) -> bytes:
-        """Returns the bytes behind the magic, which may itself arrive in pieces."""
+        """Returns the bytes after the magic, which may itself arrive in pieces."""
         expected = self._missing_magic[: len(data)]
         if not data.startswith(expected):
             if data.startswith(TLS_FIRST_BYTE):

@@ -1,8 +1,8 @@
-"""Sends large messages to another server in pieces, so that heartbeats are not delayed.
+"""Sends large messages to another node in pieces, so that heartbeats are not delayed.
 
-A line of 10 Mbit/s carries a megabyte in 0.8 s. Sent in one frame, it would delay every heartbeat
-behind it for longer than an election timeout. So a large message is sent in pieces, with small
-messages between them, and a window limits the bytes without a receipt to what the line carries
+A link of 10 Mbit/s carries a megabyte in 0.8 s. Sent in one frame, it would delay every heartbeat
+queued behind it for longer than an election timeout. So a large message is sent in pieces, with
+small messages between them, and a window limits the unacknowledged bytes to what the link carries
 quickly. The receiver acknowledges received bytes, also those of incomplete pieces: its receipts
 show that it is alive.
 
@@ -20,20 +20,20 @@ from quorate.wire.peer_frame import FrameError, FrameKind, encode_frame
 LARGE_MESSAGE_BYTES = 16 * 1024
 """A longer message is sent in pieces."""
 MIN_BYTES_ON_THE_LINE = 4 * 1024
-"""The window at first, and on the slowest line."""
+"""The window at first, and on the slowest link."""
 MAX_PIECE_BYTES = 256 * 1024
 """The longest piece."""
 MAX_BYTES_ON_THE_LINE = 4 * 1024 * 1024
-"""The window on the fastest line."""
+"""The window on the fastest link."""
 SMALLEST_SHARE = 4
-"""Every piece but the last of a message has at least this part of the window, a quarter.
+"""Every piece but the last of a message fills at least a quarter of the window.
 
 Otherwise a receipt for a few bytes would be followed by a piece of a few bytes, and so on for ever.
 """
 LONGEST_QUEUEING_US = 50_000
 """The window shrinks when a piece has waited for longer than this in a queue on its way."""
 PIECES_BEFORE_NEW_LATENCY = 16
-"""After this many late pieces in a row with the smallest window, the line itself is that slow."""
+"""After this many late pieces in a row with the smallest window, the link itself is that slow."""
 
 _RECEIPT_BYTES = 8
 
@@ -43,7 +43,7 @@ class _Message:
 
     Attributes:
         parts: its bytes. A large part is not copied before it is sent.
-        length: of all parts.
+        length: the length of all parts.
         sent: how many bytes were sent.
     """
 
@@ -70,9 +70,9 @@ class _SentPiece(NamedTuple):
 
     Attributes:
         end: the total of bytes sent in pieces, this piece included.
-        sent_at: microseconds.
-        in_flight_bytes: sent without a receipt at that time, this piece included.
-        fills_window: whether the window had no room for another piece behind it.
+        sent_at: when it was sent, in microseconds.
+        in_flight_bytes: the unacknowledged bytes at that time, this piece included.
+        fills_window: whether the window had no room for another piece after it.
     """
 
     end: int
@@ -82,13 +82,13 @@ class _SentPiece(NamedTuple):
 
 
 class PieceSender:
-    """Sends the large messages to one server, in order. Times are in microseconds.
+    """Sends the large messages to one node, in order. Times are in microseconds.
 
     Args:
-        round_trip_us: the round-trip time of the idle line.
+        round_trip_us: the round-trip time of the idle link.
 
     Attributes:
-        waiting_bytes: of messages, not sent yet. Read-only.
+        waiting_bytes: the bytes of messages that are not sent yet. Read-only.
     """
 
     def __init__(self, round_trip_us: int) -> None:
@@ -143,10 +143,10 @@ class PieceSender:
         return frames
 
     def read_receipt(self, body: bytes) -> None:
-        """Reads how many bytes of pieces the other server has received; `take_frames` must follow.
+        """Reads how many bytes of pieces the other node has received; `take_frames` must follow.
 
         Raises:
-            FrameError: the number is fewer than before, or more than were sent.
+            FrameError: the count is lower than before, or higher than the bytes sent.
         """
         received = int.from_bytes(body)
         if len(body) != _RECEIPT_BYTES or not self._received <= received <= self._sent:
@@ -161,7 +161,7 @@ class PieceSender:
             return  # it was sent with the previous window
         wanted_us = self._shortest_us + LONGEST_QUEUEING_US // 2
         if is_late and self._window == MIN_BYTES_ON_THE_LINE:
-            # The route may have changed, or others may use the line too, so that no piece is quick.
+            # The route may have changed, or others may use the link too, so that no piece is quick.
             self._late_in_a_row += 1
             if self._late_in_a_row == PIECES_BEFORE_NEW_LATENCY:
                 self._shortest_us, self._late_in_a_row = elapsed_us, 0
@@ -180,7 +180,7 @@ class PieceReceiver:
     """Joins the pieces of large messages, which arrive in order.
 
     Args:
-        max_bytes: of one message.
+        max_bytes: the size limit for one message.
     """
 
     def __init__(self, max_bytes: int) -> None:
@@ -216,7 +216,7 @@ class PieceReceiver:
         """Returns a frame that acknowledges the received bytes, or nothing if none is due.
 
         Args:
-            partial_bytes: received of the next piece, which is incomplete.
+            partial_bytes: how much of the next, incomplete piece has arrived.
         """
         received = self._received + partial_bytes
         unacknowledged = received - self._acknowledged

@@ -5,7 +5,7 @@ and it accepts any RESP type as an argument. So it is given only bytes that this
 be complete requests: arrays of bulk strings within the limits. This module does not split requests
 into arguments, and does not know inline commands.
 
-The usual case, a row of small requests, is recognised by one regular expression in about the time
+The usual case, a run of small requests, is recognised by one regular expression in about the time
 that hiredis takes to parse it (`resp_patterns`). Any other request is scanned argument by argument.
 That scan can stop at any byte and resume when more bytes have arrived, so a request that arrives
 slowly is not scanned again from its beginning.
@@ -30,7 +30,7 @@ class RequestGuard:
         self._scanned = 0  # bytes, from the beginning of the request
         self._arguments_left = 0  # 0 if the header of the request has not been read
         self.announced_bytes = 0
-        """The least size of the incomplete request, by the headers that have arrived."""
+        """The minimum size of the incomplete request, according to the headers received so far."""
 
     def end_of_small_requests(self, buffer: bytes | bytearray, start: int = 0) -> int:
         """Returns where the complete small requests that begin at `start` end.
@@ -51,8 +51,8 @@ class RequestGuard:
     def end_of_requests(self, buffer: bytes | bytearray, start: int) -> int:
         """Returns where one or more complete requests that begin at `start` end.
 
-        If it returns `start`, the next call must pass the bytes from `start` on again, with those
-        that have arrived since behind them.
+        If it returns `start`, the next call must pass the bytes from `start` on again, followed by
+        any that have arrived since.
 
         Args:
             buffer: the bytes received so far.
@@ -63,7 +63,7 @@ class RequestGuard:
 
         Raises:
             ProtocolError: the first request is malformed, or exceeds a limit (`TooLargeError`). A
-                bad request behind a complete one is found by the next call.
+                bad request after a complete one is found by the next call.
         """
         if not self._arguments_left:
             end = self.end_of_small_requests(buffer, start)

@@ -24,11 +24,11 @@ _small_header = re.compile(rb"\$([0-9]{1,3})\r\n").match
 
 
 class LargeRequest:
-    """One request, from behind the number of its arguments on.
+    """Reads one request, starting after its argument count.
 
     Args:
-        arguments: how many there are.
-        limits: beyond which it is refused.
+        arguments: the number of arguments.
+        limits: the limits beyond which it is refused.
 
     Attributes:
         arguments: the arguments that have arrived completely; none of a refused request.
@@ -42,7 +42,7 @@ class LargeRequest:
         self._arguments_left = arguments
         self._framing_bytes = FRAMING_BYTES * max(0, arguments - UNFRAMED_ARGUMENTS)
         self._announced_bytes = 0  # of all arguments with a header that has arrived
-        self._missing_bytes = -1  # of the present argument; -1 between two arguments
+        self._missing_bytes = -1  # of the current argument; -1 between two arguments
         self._argument = io.BytesIO()
         if arguments > limits.max_arguments:
             self._refuse(f"request exceeds maximum of {limits.max_arguments} arguments")
@@ -61,26 +61,26 @@ class LargeRequest:
 
     @property
     def missing_bytes(self) -> int:
-        """How many bytes of the present argument have not arrived."""
+        """How many bytes of the current argument have not arrived."""
         return max(self._missing_bytes, 0)
 
     def stop_keeping(self) -> bool:
-        """Drops the arguments, as of a refused request; returns False if it was refused before."""
+        """Discards the arguments as if refused; returns False if it was already refused."""
         was_refused = self._is_refused
         self._is_refused, self.arguments, self._argument = True, [], io.BytesIO()
         return not was_refused
 
     def take_refusal(self) -> str | None:
-        """Returns once why the request is refused; None if it is not."""
+        """Returns the reason for refusing the request, once; otherwise None."""
         refusal, self._refusal = self._refusal, None
         return refusal
 
     def receive(self, data: bytes) -> int:
-        """Takes in the next bytes.
+        """Consumes the next bytes.
 
         Returns:
             Where the request ends in `data`. If it is incomplete, the bytes from there on belong to
-            a header, and have to be passed again with those behind them.
+            a header, and have to be passed again with the bytes that follow.
 
         Raises:
             ProtocolError: the client broke the protocol.
@@ -110,10 +110,10 @@ class LargeRequest:
         return position
 
     def _read_small(self, data: bytes, position: int) -> int:
-        """Takes in short arguments that are complete, of which there may be very many.
+        """Reads short arguments that are complete, of which there may be very many.
 
         Returns:
-            Where the first other argument begins; anything unusual about it is seen there.
+            Where the first other argument begins; anything unusual about it is handled there.
         """
         longest = self._limits.max_argument_bytes
         room = self._limits.max_request_bytes - self._announced_bytes - self._framing_bytes

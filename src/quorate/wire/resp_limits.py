@@ -49,8 +49,10 @@ ARGUMENT_BYTES = 56
 
 UNFRAMED_ARGUMENTS = 100_000
 FRAMING_BYTES = 5
-"""Each further argument counts this much more, since a message between nodes has little room beyond
-`LARGEST_REQUEST_BYTES`."""
+"""Extra bytes counted for each argument beyond `UNFRAMED_ARGUMENTS`.
+
+A message between nodes has little room beyond `LARGEST_REQUEST_BYTES`.
+"""
 
 
 class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,7 +81,7 @@ class RefusedRequest(list[bytes]):
     """Stands for a refused request, in its place among the others. No command has its name.
 
     Args:
-        reason: for the client.
+        reason: the error message for the client.
     """
 
     def __init__(self, reason: str) -> None:

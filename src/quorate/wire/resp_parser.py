@@ -24,7 +24,7 @@ from quorate.wire.resp_patterns import read_number
 _STAR = ord("*")
 _HTTP = frozenset({b"POST", b"HOST:"})
 _MAX_REUSED_READER_BYTES: Final = 64 * 1024
-"""hiredis keeps a buffer as large as its largest input; after a larger one it is made anew."""
+"""After a larger input the reader is replaced, because hiredis never shrinks its buffer."""
 
 _REFUSING: Final = LargeRequestLimits(max_arguments=0)
 
@@ -48,10 +48,10 @@ class RequestParser:
     After a `ProtocolError` the connection has to be closed; later bytes are ignored.
 
     Args:
-        limits: beyond which a request is large.
+        limits: the limits beyond which a request is large.
 
     Attributes:
-        large_limits: of large requests; None if the client must not send any.
+        large_limits: the limits for large requests; None if the client must not send any.
     """
 
     def __init__(self, limits: RequestLimits) -> None:
@@ -83,7 +83,7 @@ class RequestParser:
         return self._large is not None or bool(self._incomplete)
 
     def stop_keeping(self) -> int:
-        """Returns requests only to be counted from now on: an incomplete one is refused at once.
+        """Stops buffering: requests are only counted, and an incomplete one is refused at once.
 
         Returns:
             1 if a request has begun that `receive` has not returned and will not return; else 0.
@@ -104,7 +104,7 @@ class RequestParser:
         return self._receive_large(large, rest, [])
 
     def receive(self, data: bytes) -> list[list[bytes]]:
-        """Takes in bytes and returns the requests that they complete.
+        """Consumes bytes and returns the requests that they complete.
 
         Args:
             data: the next bytes of the connection.
@@ -150,10 +150,10 @@ class RequestParser:
     def _begin_large(
         self, data: bytes | bytearray, limits: LargeRequestLimits
     ) -> tuple[LargeRequest, bytes]:
-        """Begins a large request; returns it, and those of these bytes that go on with it."""
+        """Begins a large request; returns it, and the bytes that follow its header."""
         header = read_number(data, 1, "Protocol error: invalid multibulk length")
         assert header is not None, "the guard has read it"
-        self._guard = RequestGuard(self._limits)  # the present one is in the middle of it
+        self._guard = RequestGuard(self._limits)  # the current one is in the middle of it
         self._incomplete.clear()
         self._is_plain = False
         self._large = LargeRequest(header[0], limits)
@@ -162,7 +162,7 @@ class RequestParser:
     def _receive_large(
         self, large: LargeRequest, data: bytes, requests: list[list[bytes]]
     ) -> list[list[bytes]]:
-        """Takes in more of a large request, and what follows it; adds to `requests`."""
+        """Reads more of a large request, and what follows it; adds to `requests`."""
         if self._incomplete:
             data = bytes(self._incomplete) + data
             self._incomplete.clear()

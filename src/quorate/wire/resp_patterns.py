@@ -37,7 +37,7 @@ def read_number(
 
     Args:
         buffer: the bytes received so far.
-        position: of the first digit, behind the type byte.
+        position: the position of the first digit, after the type byte.
         error_text: the text of the error if the line holds no number.
 
     Returns:
@@ -85,7 +85,7 @@ match_small_requests = _compile(
 
 The larger request is small but for its last argument, as in `SET key value`; the match then ends
 where the bytes of that argument begin. Group 2 is the length of that argument, and otherwise None:
-`(?(2)(?!))` ends the repeat behind it. Group 1 marks where the last request begins.
+`(?(2)(?!))` ends the repetition after it. Group 1 marks where the last request begins.
 """
 
 SMALL_REPLIES = 64

@@ -120,7 +120,7 @@ def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion)
 def _encode_items(
     head: bytes, replies: Sequence[Reply], version: RespVersion, *, are_pairs: bool = False
 ) -> bytes:
-    """Encodes replies behind a head. A large result grows part by part, and is never copied."""
+    """Encodes replies after a header. A large result grows part by part, and is never copied."""
     pieces, size = [head], 0
     whole: BytesIO | None = None
     begins_pair = are_pairs

@@ -1,6 +1,6 @@
 """What a follower does with its leader's entries: Figure 2, AppendEntries, steps 2 to 4.
 
-`core` decides whether the sender leads, and what is committed then.
+`core` checks that the sender is the leader, and advances the commit index afterwards.
 """
 
 from quorate.raft.configuration import NodeId
@@ -15,7 +15,7 @@ class Acceptance:
 
     Args:
         persistence: the log.
-        outbox: sends each answer when the disk holds what it says.
+        outbox: sends each answer when the state that it reports is durable.
     """
 
     def __init__(self, persistence: Persistence, outbox: Outbox) -> None:
@@ -30,12 +30,13 @@ class Acceptance:
 
         Args:
             sender: the leader.
-            request: its request.
+            request: the leader's request.
             commit_index: entries up to here never change (Raft §5.4).
-            applied_index: for the answer.
+            applied_index: the last applied entry, which the answer reports.
 
         Returns:
-            Up to where this request shows that the log equals the leader's; None if it was refused.
+            The index up to which the log is now known to match the leader's; None if the request
+            was refused.
         """
         previous = request.prev_log_index
         # "2. Reply false if log doesn't contain an entry at prevLogIndex whose term matches
@@ -69,7 +70,7 @@ class Acceptance:
     def refuse(
         self, sender: NodeId, request: AppendEntries, *, conflict_index: int, conflict_term: int
     ) -> None:
-        """Answers that the logs do not match, with the hints of §5.3, or that the term is old."""
+        """Rejects a request because its term is old or the logs do not match (hints: §5.3)."""
         answer = AppendEntriesAnswer(
             id=request.id,
             term=self._persistence.current_term,

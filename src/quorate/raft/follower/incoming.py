@@ -1,11 +1,11 @@
-"""A snapshot that arrives from the leader piece by piece, and the answer to each piece.
+"""A snapshot that arrives from the leader in chunks, and the answer to each chunk.
 
-A piece is handed on to be written only if it is the next one; one is written at a time. Other
-pieces are answered at once with the offset of what is missing, so that late and repeated ones do no
-harm and the leader knows where to continue.
+Only the next expected chunk is passed on for writing, one at a time. Any other chunk is answered at
+once with the expected offset, so late and duplicate chunks do no harm and the leader knows where to
+continue.
 
 A snapshot is identified by its leader's term, its index and its size. Another leader's snapshot of
-the same index has the same meaning but other bytes, so their pieces do not fit together.
+the same index holds the same state in different bytes, so their chunks do not fit together.
 """
 
 from quorate.raft.configuration import NodeId
@@ -15,7 +15,7 @@ from quorate.raft.records import TransferProgress
 
 
 class IncomingSnapshot:
-    """What this server has of a snapshot of a leader; nothing at first."""
+    """The snapshot that this server is receiving, if any."""
 
     def __init__(self) -> None:
         self._of: tuple[int, int, int] | None = None
@@ -25,7 +25,7 @@ class IncomingSnapshot:
         self._received: list[ReceivedChunk] = []
 
     def progress(self, term: int) -> TransferProgress | None:
-        """How far the snapshot has come that the leader of this term sends; None if none has."""
+        """Returns the progress of the snapshot from this term's leader; None if there is none."""
         if self._of is None or self._of[0] != term:
             return None
         _, index, size = self._of
@@ -33,22 +33,22 @@ class IncomingSnapshot:
 
     @property
     def has_received(self) -> bool:
-        """Whether there is a piece to be written that was not taken yet."""
+        """Whether there is a chunk to be written that was not taken yet."""
         return bool(self._received)
 
     def receive(self, sender: NodeId, request: InstallSnapshot) -> int | None:
-        """Takes in a piece that a leader of the current term has sent.
+        """Handles a chunk that a leader of the current term has sent.
 
         Returns:
-            The offset to answer; None if there will be an answer when the piece is written, or
-            none at all.
+            The offset to answer; None if there will be an answer when the chunk is written, or none
+            at all.
         """
         known = _key(request) == self._of
         if not known and self._of is not None and _key(request)[:2] < self._of[:2]:
-            return 0  # overtaken by pieces of a newer snapshot
+            return 0  # overtaken by chunks of a newer snapshot
         if self._writing is not None:
             if not known:
-                return None  # as if it were lost: it comes again
+                return None  # as if it were lost: the leader resends it
             if request.offset == self._next_offset:
                 self._newest_id = max(self._newest_id, request.id)
                 return None
@@ -66,15 +66,15 @@ class IncomingSnapshot:
         return None
 
     def written(self, received: ReceivedChunk, next_offset: int) -> int:
-        """A piece was written.
+        """Records that a chunk was written.
 
         Args:
-            received: the piece.
-            next_offset: everything before it is written; 0 if nothing could be used, the
-                snapshot's size if nothing more is needed.
+            received: the chunk.
+            next_offset: the offset up to which the snapshot is written; 0 if nothing was usable, or
+                the snapshot's size if nothing more is needed.
 
         Returns:
-            The id of the request to answer: of the newest one that carried this piece.
+            The id of the request to answer, which is the newest one that carried this chunk.
         """
         assert received == self._writing, "pieces are written one at a time"
         request = received.request
@@ -86,7 +86,7 @@ class IncomingSnapshot:
         return self._newest_id
 
     def take_received(self) -> list[ReceivedChunk]:
-        """The pieces to write now."""
+        """Returns the chunks to write now."""
         received, self._received = self._received, []
         return received
 

@@ -1,4 +1,4 @@
-"""What a server that does not lead requests from the leader: read indices and proposals.
+"""A follower's requests to the leader: read indices and forwarded proposals.
 
 Reads wait here, through elections, until a leader answers. All waiting reads share one request. If
 it is not answered in time, they are asked for again under a new id, so that no read gets an answer
@@ -36,8 +36,8 @@ class RemoteCalls:
     """Requests of this server to its leader.
 
     Args:
-        outbox: takes requests.
-        settings: when a request counts as lost.
+        outbox: sends the requests.
+        settings: the timeouts.
     """
 
     def __init__(self, outbox: Outbox, settings: Settings) -> None:
@@ -48,7 +48,7 @@ class RemoteCalls:
         self._forwards: dict[int, SentForward] = {}
         self._forwards_kept_until = 0
         self._forward_timeout_us = settings.forward_timeout_us  # of the last one
-        self._backoff_us = 0  # added to the timeout of all proposals under way
+        self._backoff_us = 0  # added to the timeout of all proposals in flight
         self._backoff_term = 0
         self._timed_out: deque[int] = deque(maxlen=MAX_TIMED_OUT)  # ids without an answer
 
@@ -64,7 +64,7 @@ class RemoteCalls:
         return bool(self._reads)
 
     def send_reads(self, leader: NodeId, term: int, now: int) -> None:
-        """Requests a read index for all waiting reads, unless a request is under way."""
+        """Requests a read index for all waiting reads, unless a request is in flight."""
         if not self._reads:
             return
         asked = self._asked
@@ -90,7 +90,7 @@ class RemoteCalls:
         return [ReadyRead(ticket, answer.read_index) for ticket in settled]
 
     def forget_read_request(self) -> None:
-        """Forgets the request under way, so that its reads are asked for again."""
+        """Forgets the request in flight, so that its reads are asked for again."""
         self._asked = None
 
     def take_reads(self) -> list[int]:
@@ -134,7 +134,7 @@ class RemoteCalls:
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
     def expire_forwards(self, leader: NodeId | None, term: int, now: int) -> list[ForwardOutcome]:
-        """Returns proposals as lost that another leader or term got, or that have timed out.
+        """Returns as lost the proposals that have timed out or went to another leader or term.
 
         A leader that was deposed and elected again does not answer earlier requests. Call it only
         while `has_forwards`.
@@ -161,7 +161,7 @@ class RemoteCalls:
     def postpone_forwards(self, now: int) -> None:
         """Gives forwarded proposals more time, because the leader is busy.
 
-        Repeating them would give a slow line or a slow leader even more to do.
+        Repeating them would give a slow link or a slow leader even more to do.
         """
         self._forwards_kept_until = now + self._forward_timeout_us
 
@@ -173,7 +173,7 @@ class RemoteCalls:
     # ------------------------------------------------------------------ time
 
     def deadline(self) -> int | None:
-        """Returns when a request under way counts as lost."""
+        """Returns when a request in flight counts as lost."""
         due = None if self._asked is None else self._asked.expires_at
         if not self._forwards:
             return due

@@ -32,9 +32,9 @@ from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
 STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_PIECES
-"""A follower without progress for this many append timeouts is not waited for.
+"""The leader stops waiting for a follower that makes no progress for this many append timeouts.
 
-An answer to a piece of a snapshot that takes longer does not count anyway.
+By then an answer to a snapshot chunk would be ignored anyway.
 """
 
 
@@ -48,7 +48,7 @@ class LeadershipTransfer:
     Attributes:
         to: the next leader.
         expires_at: when the transfer times out, in microseconds.
-        is_sent: the next leader was told to stand.
+        is_sent: whether the next leader was told to stand.
     """
 
     def __init__(self, to: NodeId, *, expires_at: int) -> None:
@@ -61,22 +61,22 @@ class Leader:
     """Replicates the log to the followers.
 
     Args:
-        me: id of this server.
+        me: the id of this server.
         settings: timeouts and limits.
         persistence: the log. The leader only appends to it (Raft §5.3).
-        outbox: takes requests.
+        outbox: sends the requests.
         now: when this server was elected, in microseconds.
-        time_ms: cluster time then; 0 if it has stood still since the last entry.
-        carrying: servers to which a large message is on its way. No request to them counts as lost
+        time_ms: cluster time at the election; 0 if it has paused since the last entry.
+        carrying: servers to which a large message is in flight. No request to them counts as lost
             meanwhile.
         quarantined_peers: servers that must not be the successor.
 
     Attributes:
-        reads: waiting for confirmation.
-        progress: of each other member.
-        transfer: leadership being handed over, if it is.
-        lacks_date: whether cluster time has stood still, and no entry has told the date since.
-        is_quarantined: see `Raft.quarantine`.
+        reads: the reads that wait for confirmation.
+        progress: the progress of each other member.
+        transfer: the handover of leadership in progress, if any.
+        lacks_date: whether cluster time has paused, and no entry has recorded the Unix time since.
+        is_quarantined: whether it leads only to pass its log on (`Raft.quarantine`).
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Leader:
         return self._time_at_election_ms + (now - self._elected_at) // 1000
 
     def reached_at(self, time_ms: int) -> int:
-        """Returns when cluster time reaches this, in microseconds."""
+        """Returns when cluster time reaches `time_ms`, in microseconds."""
         return self._elected_at + (time_ms - self._time_at_election_ms) * 1000
 
     def append(
@@ -145,7 +145,7 @@ class Leader:
         return entry
 
     def match_index_of(self, node: NodeId) -> int:
-        """Returns up to where a server's durable log equals the leader's.
+        """Returns the index up to which a server's durable log matches the leader's.
 
         For the leader itself that is what its own disk holds, because it writes in parallel with
         its followers (dissertation §10.2.1).
@@ -209,7 +209,7 @@ class Leader:
         }
 
     def successor(self, now: int) -> NodeId | None:
-        """Returns the able voter with the longest log; None if there is none.
+        """Returns the healthy voter with the longest log; None if there is none.
 
         A voter that is far behind in applying its log comes last: it could not answer for a while.
         """
@@ -248,12 +248,12 @@ class Leader:
         self._spares.end_period()
 
     def expire_transfer(self, now: int) -> None:
-        """Goes on leading if the transfer has timed out."""
+        """Cancels the transfer if it has timed out."""
         if self.transfer is not None and self.transfer.expires_at <= now:
             self.transfer = None
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
-        """Repeats requests that a link has lost, and waits for no successor that is cut off."""
+        """Resends unanswered requests, and cancels a handover to a server whose link is down."""
         progress = self.progress[peer]
         progress.restart()
         progress.is_cut_off = not up
@@ -262,17 +262,17 @@ class Leader:
             self.transfer = None
 
     def carrying(self, peer: NodeId) -> None:
-        """Stops timing a follower's answer: a large message is on its way, and delays it."""
+        """Stops timing a follower's answer: a large message is in flight, and delays the answer."""
         if peer in self.progress:
             self.progress[peer].timed_id = 0
 
     def delivered(self, peer: NodeId, now: int) -> None:
-        """Takes in that everything sent to a follower has arrived."""
+        """Records that everything sent to a follower has arrived."""
         if peer in self.progress:
             self.progress[peer].delivered(now, self._settings.append_timeout_us)
 
     def sign_of_life(self, peer: NodeId, now: int) -> None:
-        """Takes in that a follower is receiving or sending a large message."""
+        """Records that a follower is receiving or sending a large message."""
         if peer in self.progress:
             self.progress[peer].last_contact_at = now
             self.progress[peer].is_cut_off = False
@@ -285,7 +285,7 @@ class Leader:
     def _hand_over_if_possible(self, now: int) -> None:
         self._spares.end_period()
         to = self.successor(now)
-        # A new leader takes all followers for able, also one that will never answer.
+        # A new leader assumes that all followers are healthy, even one that will never answer.
         if to is not None and self.match_index_of(to) == self._persistence.log.last_index:
             self.begin_transfer(to, now)
 
@@ -345,7 +345,7 @@ class Leader:
             self.send_pending(commit_index, now)
 
     def deadline(self) -> int | None:
-        """Returns when something has to be sent or counts as lost; None without followers."""
+        """Returns when the next message is due or a request times out; None without followers."""
         due = self._spares.until if self.transfer is None else self.transfer.expires_at
         for peer, progress in self.progress.items():
             if progress.last_sent_at is not None:
@@ -395,9 +395,9 @@ class Leader:
             self._note_sent(progress, request_id, commit_index=reaches, now=now)
 
     def _may_lack_entries(self, progress: Progress) -> bool:
-        # Without new entries too, as long as no answer has shown that the logs match. An empty
-        # request finds out, so that "all followers eventually store all log entries" (§5.3) even if
-        # nothing is ever proposed again.
+        # A follower may lack entries even if there are no new ones, until an answer shows that the
+        # logs match. An empty request finds out, so that "all followers eventually store all log
+        # entries" (§5.3) even if nothing is ever proposed again.
         if progress.next_index <= self._persistence.log.last_index:
             return True
         return progress.probing and progress.next_index > progress.match_index + 1
@@ -410,7 +410,7 @@ class Leader:
         return progress.next_index <= self._persistence.log.start.index
 
     def _send_chunk(self, peer: NodeId, progress: Progress, now: int) -> None:
-        """Sends the next piece of a snapshot, if there is one and no piece is on its way."""
+        """Sends the next chunk of a snapshot, if there is one and no chunk is in flight."""
         newest, size = self._persistence.log.snapshot, self._persistence.snapshot_size
         if size == 0 or newest.index < progress.needed_index or self.is_quarantined:
             progress.transfer = None
@@ -484,11 +484,11 @@ class Leader:
         return now >= progress.last_sent_at + self._settings.heartbeat_interval_us
 
     def _followers_to_ask(self, now: int, *, asks_all: bool) -> list[NodeId]:
-        """Returns the followers to ask for the round of reads, without those already asked.
+        """Returns the followers to ask for the round of reads, except those already asked.
 
-        These are only as many as a majority needs, the quickest first. If that takes long, all are
-        asked. A follower that did not answer the last heartbeats is probably unreachable; the next
-        heartbeat asks it anyway.
+        At first only the fastest followers that make up a majority are asked. If they are slow to
+        answer, all are asked. A follower that did not answer the last heartbeats is probably
+        unreachable; the next heartbeat asks it anyway.
         """
         first_id, configuration = self.reads.first_id, self._configuration
         lacking = configuration.majority - configuration.is_voter(self._me)
@@ -510,7 +510,7 @@ class Leader:
     def receive_answer(
         self, peer: NodeId, answer: AppendEntriesAnswer, commit_index: int, now: int
     ) -> None:
-        """Takes in a follower's answer to AppendEntries of this term."""
+        """Handles a follower's answer to AppendEntries of this term."""
         progress = self._progress_of(peer, answer.id)
         if progress is None or answer.match_index > self._persistence.log.last_index:
             return
@@ -535,7 +535,7 @@ class Leader:
     def receive_snapshot_answer(
         self, peer: NodeId, answer: InstallSnapshotAnswer, commit_index: int, now: int
     ) -> None:
-        """Takes in a follower's answer to a piece of a snapshot."""
+        """Handles a follower's answer to a chunk of a snapshot."""
         progress = self._progress_of(peer, answer.id)
         if progress is None:
             return
@@ -552,7 +552,7 @@ class Leader:
             self._note_catching_up(peer, progress, now)
 
     def receive_snapshot_needed(self, peer: NodeId, answer: SnapshotNeeded, now: int) -> None:
-        """Takes in that a follower has lost its snapshot. Only its newest answer counts."""
+        """Records that a follower has lost its snapshot. Only its newest answer counts."""
         progress = self._progress_of(peer, answer.id)
         if progress is None:
             return
@@ -574,17 +574,17 @@ class Leader:
         """Returns the index that a new snapshot has to cover for a waiting follower, or 0.
 
         Args:
-            handed_out: how much a snapshot can cover now. A follower that needs more asks again
-                later.
+            handed_out: the last index that a snapshot can cover now. A follower that needs more
+                asks again later.
         """
         index, self._wanted_index = self._wanted_index, 0
         return index if index <= handed_out else 0
 
     def _begin_round(self, progress: Progress, commit_index: int) -> None:
-        """Begins a round in which a follower that lacks much gets everything committed by now.
+        """Begins a round in which a follower that is far behind gets everything committed by now.
 
-        "Much" is more than the log keeps after a snapshot: if a snapshot were taken now, the
-        follower would need that snapshot.
+        Far behind means that it lacks more than the log keeps after a snapshot: if a snapshot were
+        taken now, the follower would need that snapshot.
         """
         log, lacks_from = self._persistence.log, progress.match_index + 1
         if lacks_from >= log.first_index and log.has_more_than(
@@ -606,7 +606,8 @@ class Leader:
         """Returns the progress of the member that was sent this request; None if there is none.
 
         An answer to a request with a lower id belongs to an earlier server with the same node id.
-        An answer to a request that was not sent yet would count for everything sent until then.
+        An answer to a request that was not sent yet would wrongly confirm everything that is sent
+        up to that id.
         """
         progress = self.progress.get(peer)
         if progress is None or not progress.first_id <= request_id < self._outbox.next_id:
@@ -646,11 +647,11 @@ class Leader:
     # ------------------------------------------------------------------ its majority
 
     def begin_read_round(self, commit_index: int, now: int) -> None:
-        """Begins a round for the waiting reads, unless one is under way.
+        """Begins a round for the waiting reads, unless one is in progress.
 
         Args:
-            commit_index: covers an entry of the leader's own term (§6.4).
-            now: the present time.
+            commit_index: the commit index, which covers an entry of the leader's own term (§6.4).
+            now: the current time.
         """
         self.reads.begin(
             read_index=commit_index,

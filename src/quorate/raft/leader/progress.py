@@ -5,15 +5,15 @@ pipelining (§10.2.2):
 
 * probing: the leader does not know where the logs match. One request at a time, until one
   succeeds.
-* pipelining: the logs match up to `match_index`, and the leader sends on without waiting, up to
-  a number of unanswered requests. `next_index` runs ahead of the answers.
+* pipelining: the logs match up to `match_index`, and the leader keeps sending without waiting, up
+  to a number of unanswered requests. `next_index` runs ahead of the answers.
 
 A request that was not answered in time, or that failed, leads back to probing. A slot is free
 again when its answer comes or its own timer ends, whatever becomes of the call that carried it.
 
-A follower that is far behind is *brought up*: it gets a snapshot if it needs one, and then takes in
-the log in rounds (dissertation §4.2.1), each of which ends with what was committed when it began.
-When little is left after a round, it is up.
+A follower that is far behind *catches up*: it gets a snapshot if it needs one, and then receives
+the log in rounds (dissertation §4.2.1). Each round ends at the commit index that the leader had
+when the round began. The follower has caught up when a round leaves little to send.
 """
 
 from quorate.raft.deadlines import earliest
@@ -21,41 +21,41 @@ from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.records import SentAppend
 
 MAX_EXPIRED_PROBES = 8
-"""Of the requests that search for a match and have timed out, the latest ones are remembered."""
+"""How many of the latest timed-out probes are remembered."""
 
 
 class Progress:
     """One follower, as its leader sees it.
 
     Args:
-        next_index: where to begin; one behind the leader's last entry.
-        now: the present time.
+        next_index: the first entry to send, initially the one after the leader's last entry.
+        now: the current time.
         first_id: the id that the leader's next request will have.
 
     Attributes:
-        first_id: answers to requests with lesser ids are not this follower's. They may be of one
-            that was a member under the same id, and had other data.
-        match_index: the log is known to be durable at the follower and equal up to here.
-        applied_index: what the follower has last said of its state machine; 0 if nothing.
+        first_id: the lowest request id whose answer counts. Earlier answers may come from a former
+            member with the same id and other data.
+        match_index: the index up to which its log is known to be durable and to match the leader's.
+        applied_index: the last applied index that it has reported; 0 if none.
         next_index: the first entry to send next.
-        probing: see the module header.
+        probing: whether the leader is still searching for the point where the logs match.
         acknowledged_id: the greatest id of a request of this leader that was answered in its
             term. The follower acknowledged the leader some time after it was sent.
         last_contact_at: when an answer last came, in microseconds.
-        is_cut_off: its link was lost, and nothing was heard since.
+        is_cut_off: whether its link was lost, and nothing was heard since.
         last_sent_at: when anything was last sent, in microseconds; None before that.
         last_sent_id: the id of the last request that was sent.
-        answer_time_us: how long its last answer took, of those that were timed: one at a time.
-        timed_id: the request whose answer is timed; 0 if none is under way.
-        timed_at: when that was sent.
-        commit_index_sent: the commit index that it takes over from what was sent, if that arrives.
-        commit_index_awaited: a read that it serves waits until it has taken over this one.
-        needed_index: the follower's own snapshot is lost, and it has asked for one that covers
-            at least this; 0 if not.
-        transfer: a snapshot on its way to it.
-        round_end: where the round ends that it is in, or was in last; see the module header.
-        advanced_at: when it last got further, with pieces or with entries, or answered before a
-            transfer began; None if it never did.
+        answer_time_us: how long the last timed answer took. One answer is timed at a time.
+        timed_id: the request whose answer is timed; 0 if none is in flight.
+        timed_at: when that request was sent.
+        commit_index_sent: the commit index that it will have once everything sent has arrived.
+        commit_index_awaited: the commit index that a read on this follower is waiting for.
+        needed_index: the index that a snapshot must cover because the follower has lost its own; 0
+            if it has not.
+        transfer: the snapshot being sent to it, if any.
+        round_end: the last index of its current or latest round of catching up.
+        advanced_at: when it last acknowledged new chunks or entries, or answered before a transfer
+            began; None if it never did.
     """
 
     def __init__(self, *, next_index: int, now: int, first_id: int) -> None:
@@ -89,7 +89,7 @@ class Progress:
 
     @property
     def awaits_commit_index(self) -> bool:
-        """Whether a read waits for a commit index that nothing on its way tells the follower."""
+        """Whether a read waits for a commit index that has not been sent to the follower."""
         return self.commit_index_sent < self.commit_index_awaited <= self.match_index
 
     def may_send(self, max_in_flight: int) -> bool:
@@ -108,11 +108,11 @@ class Progress:
         """Notes an AppendEntries with the entries up to `last_index`.
 
         Args:
-            request_id: of the request.
-            prev_log_index: of the request.
-            last_index: of its entries.
+            request_id: the id of the request.
+            prev_log_index: the index before its first entry.
+            last_index: the index of its last entry.
             expires_at: when it counts as lost.
-            extra_us: how much of that time is for a large entry; 0 if it has none.
+            extra_us: the part of the timeout that allows for a large entry; 0 if it has none.
         """
         self._slots[request_id] = SentAppend(prev_log_index, expires_at, extra_us)
         if extra_us:
@@ -136,13 +136,14 @@ class Progress:
         earliest = self.earliest_expiry()
         if earliest is not None and earliest <= now:
             if self.probing:
-                # If all answers come too late and none counted, the search would never end.
+                # If all answers came late and late answers were ignored, the search would never
+                # end.
                 probes = [*self._expired_probes.items(), *self._slots.items()]
                 self._expired_probes = dict(probes[-MAX_EXPIRED_PROBES:])
             self._go_back()
 
     def delivered(self, now: int, timeout_us: int) -> None:
-        """Notes that everything sent has arrived, so that the time for the answers begins now."""
+        """Notes that everything sent has arrived, and restarts the timeouts for the answers."""
         for slot in self._slots.values():
             slot.expires_at = now + timeout_us + slot.extra_us
         if self.transfer is not None:
@@ -165,7 +166,7 @@ class Progress:
             self.next_index = self.match_index + 1
 
     def succeeded(self, request_id: int, *, match_index: int) -> None:
-        """Takes in up to where the follower's log is durable and equal to the leader's.
+        """Records the index up to which the follower's log is durable and matches the leader's.
 
         That stays true for the whole term, so it counts even if the request has timed out.
         """
@@ -178,7 +179,7 @@ class Progress:
             self.probing = False
 
     def installed(self, index: int) -> None:
-        """Takes in that the follower has a durable snapshot up to `index`."""
+        """Records that the follower has a durable snapshot up to `index`."""
         self.match_index = max(self.match_index, index)
         self.next_index = max(self.next_index, self.match_index + 1)
         if self.needed_index <= index:
@@ -187,12 +188,12 @@ class Progress:
             self.transfer = None
 
     def failed(self, request_id: int, *, next_index: int) -> None:
-        """Takes in that the follower has no matching entry for this request.
+        """Records that the follower has no matching entry for this request.
 
         Args:
-            request_id: if that request has timed out, the answer changes nothing, unless the
-                search is still where that request was.
-            next_index: where to try next, by the answer's hints.
+            request_id: the rejected request. If it has timed out, the answer is ignored unless the
+                leader is still probing at the same index.
+            next_index: where to try next, according to the answer's hints.
         """
         slot = self._slots.get(request_id)
         if slot is None:

@@ -12,17 +12,17 @@ from quorate.raft.records import Read, RemoteRead
 
 
 class ReadRounds:
-    """The reads that wait at a leader: one round under way, and the others for the next."""
+    """The reads that wait at a leader: those of the current round, and those of the next."""
 
     def __init__(self) -> None:
         self._waiting: list[Read] = []
         self._round: list[Read] = []
         self.read_index = 0
-        """The index at which the reads of the round under way are served."""
+        """The index at which the reads of the current round are served."""
         self.first_id = 0
-        """The first request whose answer confirms the round under way."""
+        """The first request whose answer confirms the current round."""
         self.ask_all_at: int | None = None
-        """When to ask the servers that a majority did not need; None if that was done."""
+        """When to ask all followers instead of just a majority; None once they were asked."""
 
     @property
     def has_reads(self) -> bool:
@@ -38,8 +38,8 @@ class ReadRounds:
         """Adds a read to the next round.
 
         A follower that asks again has dropped its earlier request. So only its newest request is
-        kept, and the number of requests is bounded by the number of servers, however long no round
-        succeeds.
+        kept, and the number of requests is bounded by the number of servers, even if no round
+        succeeds for a long time.
         """
         if isinstance(read, RemoteRead):
             self._waiting = [
@@ -50,11 +50,11 @@ class ReadRounds:
         self._waiting.append(read)
 
     def begin(self, *, read_index: int, first_id: int, ask_all_at: int) -> None:
-        """Begins a round for all waiting reads, unless one is under way.
+        """Begins a round for all waiting reads, unless one is in progress.
 
         Args:
             read_index: the leader's commit index, which covers an entry of its own term.
-            first_id: id of the leader's next request.
+            first_id: the id of the leader's next request.
             ask_all_at: when to ask more servers than a majority needs.
         """
         if self._round or not self._waiting:

@@ -1,8 +1,8 @@
-"""Sends a leader's snapshot to one follower, piece by piece (Raft §7, InstallSnapshot).
+"""Sends a leader's snapshot to one follower, in chunks (Raft §7, InstallSnapshot).
 
-One piece is under way at a time, and the next follows its answer. So a slow follower costs the
-leader the memory of one piece. A piece without an answer is sent again after a timeout. The timeout
-then grows, because a slow link or disk would otherwise get every piece twice.
+One chunk is in flight at a time, and the next follows its answer. So a slow follower costs the
+leader the memory of one chunk. A chunk without an answer is sent again after a timeout. The timeout
+then grows, because a slow link or disk would otherwise get every chunk twice.
 """
 
 from collections import deque
@@ -14,25 +14,25 @@ MAX_REMEMBERED_PIECES = 8
 """How many of the newest requests to a follower may still be answered."""
 
 MAX_BACKOFF = 4
-"""The timeout of a piece grows at most by this factor."""
+"""The timeout of a chunk grows at most by this factor."""
 
 STUCK_AFTER_REPEATS = 4
-"""After this many repetitions of a piece, its snapshot may have been removed from the disk."""
+"""After this many repetitions of a chunk, its snapshot may have been removed from the disk."""
 
 
 class SnapshotTransfer:
-    """A snapshot on its way to one follower.
+    """A snapshot being sent to one follower.
 
     Within a leader's term a snapshot of one index always has the same bytes. So a follower can
-    continue where it was, also after an earlier transfer that was stopped. If the snapshot was
+    continue where it was, even after an earlier transfer that was stopped. If the snapshot was
     damaged and replaced meanwhile, the follower finds out at the end and discards it.
 
     Attributes:
-        snapshot: what it covers.
-        size: in bytes.
-        offset: of the piece under way or to be sent next.
-        is_doubted: the follower got everything and discarded it, so the snapshot may be damaged on
-            the leader's disk.
+        snapshot: the snapshot's metadata.
+        size: its size in bytes.
+        offset: the offset of the chunk in flight or to be sent next.
+        is_doubted: whether the follower received all chunks and then discarded the snapshot, which
+            may therefore be damaged on the leader's disk.
     """
 
     def __init__(self, snapshot: SnapshotMetadata, size: int) -> None:
@@ -47,17 +47,17 @@ class SnapshotTransfer:
 
     @property
     def expires_at(self) -> int | None:
-        """When the piece under way counts as lost, in microseconds; None if there is none."""
+        """When the chunk in flight counts as lost, in microseconds; None if there is none."""
         return self._expires_at
 
     @property
     def progress(self) -> TransferProgress:
-        """How far the snapshot has arrived."""
+        """How much of the snapshot has arrived."""
         return TransferProgress(self.snapshot.index, self.offset, self.size)
 
     @property
     def is_stuck(self) -> bool:
-        """Whether the piece at `offset` was lost again and again."""
+        """Whether the chunk at `offset` was lost repeatedly."""
         return self._repeats >= STUCK_AFTER_REPEATS
 
     def replace(self, snapshot: SnapshotMetadata, size: int) -> None:
@@ -71,11 +71,11 @@ class SnapshotTransfer:
         self._repeats = 0
 
     def may_send(self, now: int) -> bool:
-        """Whether no piece is under way."""
+        """Whether no chunk is in flight."""
         return self._expires_at is None or self._expires_at <= now
 
     def sent(self, request_id: int, length: int, *, now: int, timeout_us: int) -> None:
-        """Notes that the piece at `offset` was sent."""
+        """Notes that the chunk at `offset` was sent."""
         is_last = self.offset + length == self.size
         self._pieces.append(SentPiece(request_id, self.snapshot.index, self.size, is_last))
         if self._expires_at is not None:
@@ -84,27 +84,27 @@ class SnapshotTransfer:
         self._expires_at = now + self._backoff * timeout_us
 
     def delivered(self, now: int, timeout_us: int) -> None:
-        """Notes that the piece under way has arrived, and still has to be written."""
+        """Notes that the chunk in flight has arrived, and still has to be written."""
         if self._expires_at is not None:
             self._expires_at = now + self._backoff * timeout_us
 
     def restart(self) -> None:
-        """Lets the same piece be sent again at once, over a new link."""
+        """Lets the same chunk be sent again at once, over a new link."""
         self._expires_at = None
         self._backoff = 1
         self._repeats = 0
 
     def answered(self, request_id: int, next_offset: int) -> int:
-        """Takes in an answer.
+        """Handles an answer.
 
-        An answer to a piece that was sent again meanwhile counts if it leads further, because a
-        follower keeps what it has. An answer to the last request also counts if it leads back: the
-        follower has lost or discarded data. Nothing is sent then before that request expires, so
-        that a follower that cannot store a snapshot is not flooded.
+        A late answer to a chunk that was resent counts if it advances the offset, because a
+        follower keeps what it has. An answer to the latest request also counts if it lowers the
+        offset, which means that the follower has lost or discarded data. Nothing is then sent until
+        that request expires, so that a follower that cannot store a snapshot is not flooded.
 
         Returns:
             The index of a snapshot that the follower has completely and durably now; else 0. It may
-            be an earlier one than the present.
+            be older than the snapshot being sent now.
         """
         piece = next((piece for piece in self._pieces if piece.id == request_id), None)
         if piece is None:

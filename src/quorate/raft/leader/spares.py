@@ -1,21 +1,21 @@
-"""Spare followers: those that a majority does not need get new entries a little later, together.
+"""Spare followers, which a majority does not need, get new entries later and in batches.
 
 Each request costs a follower a wake-up and a sync, and the leader two system calls. With three
 servers the leader and one follower commit an entry, so the other one can save most of that.
 
-Time is divided into *periods* of `spare_delay_us`. One begins with an entry that closely follows
-another, and the slowest followers are spare until it ends. Then they get all its entries, as if a
-slow line had delayed them. So safety does not depend on anything here.
+Time is divided into *periods* of `spare_delay_us`. A period begins with an entry that closely
+follows another, and the slowest followers are spare until it ends. Then they get all its entries,
+as if a slow link had delayed them. So safety does not depend on anything here.
 
-If the first entry of a period is not committed at its end, a disk or a line is slow, and the spare
-followers might have helped. Then none is spare for `PAUSE_US`.
+If the first entry of a period is not committed at its end, a disk or a link is slow, and the spare
+followers might have helped. Then no follower is spare for `PAUSE_US`.
 """
 
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.leader.progress import Progress
 
 PAUSE_US = 200_000
-"""How long all followers get entries at once after a delay has done harm."""
+"""How long all followers get entries at once after batching has delayed a commit."""
 
 
 class Spares:

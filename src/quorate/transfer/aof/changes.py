@@ -1,8 +1,8 @@
 """Decides what a command in an append-only file becomes in a cluster.
 
 `translate` decides that for a running source, and leaves some commands to be fetched. A file has no
-server to fetch from. So those commands are rewritten until `translate` takes them, or the cluster
-computes their results itself.
+server to fetch from. So those commands are rewritten into a form that `translate` accepts, or the
+cluster computes their results itself.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,7 +24,7 @@ from quorate.transfer.translation import (
 )
 
 FieldDeadlines = Callable[[Key, Words], list[int | None]]
-"""Returns the deadlines that fields of a hash have before the present command."""
+"""Returns the deadlines that fields of a hash have before the current command."""
 
 _COMPUTED = frozenset(
     b"""
@@ -32,7 +32,7 @@ _COMPUTED = frozenset(
     SORT ZINTERSTORE ZMPOP ZRANGESTORE ZREMRANGEBYLEX ZUNIONSTORE
     """.split()
 )
-"""Their values are those of Redis, but for the differences in docs/reference/differences.md."""
+"""Their results equal Redis's, except as listed in docs/reference/differences.md."""
 _REPLACING = frozenset(
     b"""
     BITOP COPY DEL GEORADIUS GEORADIUSBYMEMBER GEOSEARCHSTORE GETSET SDIFFSTORE SET SINTERSTORE SORT
@@ -45,7 +45,7 @@ _WORDS_PER_MEMBER = dict.fromkeys(
 ) | dict.fromkeys(b"HMSET HSET ZADD".split(), 2)
 _ZADD_OPTIONS = frozenset(b"CH GT LT NX XX".split())
 _UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
-"""The milliseconds in each, and whether it counts from now."""
+"""For each option: its unit in milliseconds, and whether it is relative to now."""
 _UNIT_OF = {
     b"EXPIRE": b"EX",
     b"EXPIREAT": b"EXAT",
@@ -59,9 +59,9 @@ class CommandEffect(NamedTuple):
     """What a command does to some keys.
 
     Attributes:
-        commands: for the cluster, with deadlines only where `translate` has them.
-        written: the keys that get other values.
-        read: that depends on the former values of these keys, which may be written too.
+        commands: the commands for the cluster, with deadlines only where `translate` has them.
+        written: the keys whose values change.
+        read: the keys whose earlier values the result depends on; they may be written too.
         obstacle: why no cluster can do it; then there are no commands.
     """
 
@@ -85,7 +85,7 @@ def changes_of(
     """Yields the changes of a command on keys.
 
     Raises:
-        UnknownCommandError: see there.
+        UnknownCommandError: Quorate does not know the command or its keys.
         ValueError, IndexError: the arguments do not fit the command.
         SourceError: the payload of `RESTORE` is damaged.
     """
@@ -118,7 +118,7 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
     elif name in _MOVING:
         source, destination = written
         yield CommandEffect(commands, [destination], [source])
-        if source != destination:  # the key is gone also if the cluster refuses the move
+        if source != destination:  # the key is gone even if the cluster refuses the move
             yield CommandEffect([[b"DEL", source[1]]], [source], [])
     elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
         used = DATA_COMMANDS[name].used_keys(arguments) if name not in {b"SET", b"DEL"} else []
@@ -240,7 +240,7 @@ def _is_met(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
 
 
 def _in_parts(arguments: Words) -> list[Words]:
-    """Cuts a command with more members than one request takes."""
+    """Splits a command that has more members than fit into one request."""
     if arguments[0] not in _WORDS_PER_MEMBER:
         return [arguments]
     size = size_of(arguments)

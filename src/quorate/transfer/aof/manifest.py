@@ -18,7 +18,7 @@ class _ManifestLine(NamedTuple):
 
 
 def files_of(manifest: bytes) -> list[bytes]:
-    """Returns the names of the files in the order of loading, without those that are replaced.
+    """Returns the names of the files in the order of loading, except superseded files.
 
     Raises:
         SourceError: the manifest is damaged.

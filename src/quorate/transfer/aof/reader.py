@@ -18,15 +18,15 @@ class _CutOffError(Exception):
 
 
 class CommandReader:
-    """Reads commands from the present position of a file.
+    """Reads commands from the current position of a file.
 
     Args:
-        file: has a buffer, and can seek.
-        size: where the file ends. What a server appends behind that is not read.
+        file: a buffered, seekable file.
+        size: where the file ends. What a server appends after that is not read.
 
     Attributes:
-        offset: where the command begins that was yielded last; at the end, where the complete
-            commands and transactions end. That is less than `size` if the file is cut off.
+        offset: where the last yielded command begins; at the end, where the complete commands and
+            transactions end. That is less than `size` if the file is cut off.
     """
 
     def __init__(self, file: IO[bytes], size: int) -> None:
@@ -35,7 +35,9 @@ class CommandReader:
         self.offset = self._position = file.tell()
 
     def commands(self) -> Iterator[tuple[int, Words]]:
-        """Yields each command in capitals with its database, but `SELECT`, `MULTI` and `EXEC`.
+        """Yields each command with its database, except `SELECT`, `MULTI` and `EXEC`.
+
+        The command's name is in upper case.
 
         Raises:
             SourceError: the file is damaged.

@@ -1,7 +1,7 @@
 """Reads JSON Lines as records.
 
-A file that `quorate export` wrote has a first and a last line of its own, and one that has only the
-first was cut off. Other files need neither.
+A file that `quorate export` wrote has a first and a last line of its own, so a file that has only
+the first was cut off. Other files need neither.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -73,7 +73,7 @@ class _Continued(NamedTuple):
 
 
 class _LineReader:
-    """What the lines so far demand of the next one. Methods raise `LineError`."""
+    """Converts lines to records, and checks their order. Methods raise `LineError`."""
 
     def __init__(self) -> None:
         self._begin_line: int | None = None
@@ -147,7 +147,7 @@ class _LineReader:
 
 
 def _type_of(line: _Line) -> str:
-    """Returns the type of a line, and checks that it has no field of another."""
+    """Returns the type of a line, and checks that it has no field of another type."""
     kind = "string" if line.get("type") is None else line["type"]
     if not isinstance(kind, str) or kind not in _FIELDS:
         raise wrong(".type", kind, f"one of {', '.join(_FIELDS)}")

@@ -15,7 +15,7 @@ _AROUND_A_LINE = " \t\n\ufeff"  # files that were joined have a byte order mark 
 
 
 class _Rewound(io.RawIOBase):
-    """A stream whose first bytes were looked at."""
+    """A stream whose first bytes were read ahead, and are returned again."""
 
     def __init__(self, stream: ByteStream) -> None:
         self._stream = stream
@@ -36,7 +36,7 @@ class _Rewound(io.RawIOBase):
 def numbered_lines(stream: ByteStream) -> Iterator[tuple[int, str]]:
     """Yields the lines that are not blank, counted from 1.
 
-    Bytes that are no text come as surrogates, so that the error can name their line.
+    Undecodable bytes are returned as surrogates, so that the error can name their line.
     """
     raw = _Rewound(stream)
     encoding = json.detect_encoding(raw.beginning)

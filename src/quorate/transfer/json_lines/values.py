@@ -1,4 +1,4 @@
-"""Decodes a line, and checks its values. `where` names a place in the line, in the words of jq."""
+"""Decodes a line, and checks its values. `where` names a place in the line, in jq's syntax."""
 
 import base64
 from collections.abc import Iterator
@@ -12,11 +12,15 @@ from quorate.protocol.doubles import parse_double
 MAX_NUMBER = 2**63 - 1
 _MAX_SHOWN = 40
 _MIN_DEADLINE_MS = 10**10
-"""In April 1970. A smaller number is in seconds, a duration, or 0 for never; it would lose data."""
+"""A time in April 1970.
+
+A smaller number is probably in seconds, a duration, or 0 for never, and the key would expire at
+once.
+"""
 
 
 class LineError(Exception):
-    """A line is wrong; the text names the field, and says what to do."""
+    """A line is wrong; the message names the field, and says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +123,7 @@ def score(value: object, where: str) -> float:
 
 
 def whole_number(value: object, where: str, expected: str) -> int:
-    """Returns a number from 0 on. Some programs write 7 as `7.0`."""
+    """Returns a non-negative integer. Some programs write 7 as `7.0`."""
     if isinstance(value, _Fraction) and float(value.text).is_integer():
         value = int(float(value.text))
     if type(value) is not int or not 0 <= value <= MAX_NUMBER:

@@ -1,6 +1,6 @@
 """The members of lists, sets, sorted sets and hashes, from each of their encodings.
 
-Each function reads as far as its result is taken, and raises `SourceError` or `PackingError`.
+Each function reads lazily, as its result is consumed, and raises `SourceError` or `PackingError`.
 """
 
 import math

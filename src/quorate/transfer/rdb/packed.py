@@ -54,7 +54,7 @@ def listpack(data: bytes) -> Iterator[bytes]:
 
 
 def _long_listpack_entry(data: bytes, position: int) -> tuple[int, bytes]:
-    """Returns the size of an entry whose first byte does not tell all, and its content."""
+    """Returns the size of an entry whose first byte is not the whole header, and its content."""
     first = data[position]
     if first < 0xE0:
         number = (first & 0x1F) << 8 | data[position + 1]
@@ -142,7 +142,7 @@ def _digits(number: bytes) -> bytes:
 
 
 def _count(data: bytes, header: struct.Struct, name: str) -> int:
-    """Checks the header and the end, and returns the number of entries that the header tells."""
+    """Checks the header and the end, and returns the number of entries that the header states."""
     if len(data) <= header.size or data[-1] != _END:
         raise PackingError(f"a {name} has no end")
     size, count = header.unpack_from(data)

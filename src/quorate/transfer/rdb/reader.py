@@ -23,7 +23,7 @@ from quorate.transfer.records import (
 
 MAX_AUXILIARY_FIELDS = 256
 MAX_AUXILIARY_BYTES = 4096
-"""Further and longer auxiliary fields are not offered."""
+"""Further and longer auxiliary fields are ignored."""
 
 SIGNATURES = (b"REDIS", b"VALKEY")
 SIGNATURE_BYTES = 6
@@ -64,12 +64,13 @@ def read_records(
     The checksum comes last: only then is it known that the records were right.
 
     Args:
-        stream: is read in small steps, so it should have a buffer. Its errors pass through.
-        auxiliary: gets the auxiliary fields, such as `repl-stream-db`, as they are read. Servers
-            write them before the first key.
+        stream: the source, which is read in small steps and so should be buffered. Its errors pass
+            through.
+        auxiliary: receives the auxiliary fields, such as `repl-stream-db`, as they are read.
+            Servers write them before the first key.
 
     Raises:
-        SourceError: the data is no RDB, is damaged, ends too early, or has an unknown type.
+        SourceError: the data is not RDB, is damaged, ends too early, or has an unknown type.
     """
     scanner = Scanner(stream)
     header = _HEADER.fullmatch(scanner.take(_HEADER_BYTES))

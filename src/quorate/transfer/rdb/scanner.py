@@ -1,6 +1,6 @@
 """The numbers and strings of RDB, and its checksum.
 
-No byte is read before it is needed, and no length is trusted: memory is taken as data arrives.
+No byte is read before it is needed, and no length is trusted: memory is allocated as data arrives.
 """
 
 import struct
@@ -27,7 +27,7 @@ _double = struct.Struct("<d").unpack
 
 
 class Scanner:
-    """Reads from the front. Its methods raise `SourceError`."""
+    """Reads RDB data sequentially. Its methods raise `SourceError`."""
 
     def __init__(self, stream: ByteStream) -> None:
         self._read = stream.read
@@ -93,7 +93,7 @@ class Scanner:
         return self.take(1)[0]
 
     def integer(self, size: int) -> int:
-        """Reads a signed number of this many bytes, the lowest first."""
+        """Reads a signed number of this many bytes, little-endian."""
         return int.from_bytes(self.take(size), "little", signed=True)
 
     def double(self) -> float:
@@ -101,7 +101,7 @@ class Scanner:
         return number
 
     def length(self) -> int:
-        """Reads a length or another unsigned number; its first byte tells its size."""
+        """Reads a length or another unsigned number; its first byte gives its size."""
         return self._length(self.byte())
 
     def _length(self, first: int) -> int:
@@ -129,7 +129,7 @@ class Scanner:
         return self.take(self._length(first))
 
     def skip_string(self) -> None:
-        """Passes over a string of any length."""
+        """Skips a string of any length."""
         first = self.byte()
         if first == _COMPRESSED:
             size = self.length()

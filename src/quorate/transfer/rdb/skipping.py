@@ -1,4 +1,4 @@
-"""Passes over what Quorate has no place for. RDB tells no sizes, so each layout must be known."""
+"""Skips what Quorate cannot store. RDB records no sizes, so each layout must be known."""
 
 import string
 
@@ -36,7 +36,7 @@ def _skip_group(scanner: Scanner, layout: int) -> None:
 
 
 def _skip_producers(scanner: Scanner) -> None:
-    """Passes over what `XADD ... IDMP` remembers."""
+    """Skips what `XADD ... IDMP` remembers."""
     scanner.skip_lengths(2)
     for _ in range(scanner.length()):
         scanner.skip_string()
@@ -47,7 +47,7 @@ def _skip_producers(scanner: Scanner) -> None:
 
 
 def skip_array(scanner: Scanner) -> str:
-    """Passes over an array of Redis 8.8, and returns the name of the type."""
+    """Skips an array of Redis 8.8, and returns the name of the type."""
     count = scanner.length()
     if scanner.length():  # whether the position of the next insertion follows
         scanner.length()
@@ -64,7 +64,7 @@ def skip_array(scanner: Scanner) -> str:
 
 
 def skip_path_hash(scanner: Scanner) -> str:
-    """Passes over a path hash of Valkey 9.2, and returns the name of the type."""
+    """Skips a path hash of Valkey 9.2, and returns the name of the type."""
     for _ in range(scanner.length()):
         scanner.skip_string()
         for _ in range(2 * scanner.length()):
@@ -73,14 +73,14 @@ def skip_path_hash(scanner: Scanner) -> str:
 
 
 def skip_module(scanner: Scanner) -> str:
-    """Passes over a value or other data of a module, and returns the name of its type."""
+    """Skips a value or other data of a module, and returns the name of its type."""
     module_id = scanner.length()  # nine letters of six bits, and ten bits of version
     _skip_module_items(scanner)
     return "".join(_MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
 
 def skip_key_metadata(scanner: Scanner) -> None:
-    """Passes over what modules have attached to the next key (from Redis 8.6 on)."""
+    """Skips what modules have attached to the next key (from Redis 8.6 on)."""
     for _ in range(scanner.length()):
         scanner.skip(4)
         _skip_module_items(scanner)

@@ -24,7 +24,7 @@ from quorate.transfer.records import (
 MemberT = TypeVar("MemberT")
 
 ReadValue = Callable[[Scanner, KeyRecord], Iterable[Record]]
-"""Returns the records of a key. All have to be taken before the scanner is used again."""
+"""Returns the records of a key. All must be consumed before the scanner is used again."""
 
 
 def _string(scanner: Scanner, head: KeyRecord) -> list[Record]:
