@@ -137,7 +137,7 @@ def torn_tail_called_corruption(patches):
     def strict(data):
         found = scan(data)
         if isinstance(found.tail, frames.TornTail):
-            return frames.Scan(found.frames, frames.Damage(found.tail.offset, "a torn frame"))
+            return frames.FrameScan(found.frames, frames.Damage(found.tail.offset, "a torn frame"))
         return found
 
     patches.setattr(recovery, "scan_frames", strict)
@@ -150,7 +150,7 @@ def corruption_called_torn_tail(patches):
     def lenient(data):
         found = scan(data)
         if isinstance(found.tail, frames.Damage):
-            return frames.Scan(found.frames, frames.TornTail(found.tail.offset))
+            return frames.FrameScan(found.frames, frames.TornTail(found.tail.offset))
         return found
 
     patches.setattr(recovery, "scan_frames", lenient)

@@ -83,7 +83,7 @@ def test_no_module_reads_the_wall_clock():
             for name in ("certificate_authority", "certificate_statuses")
         },
         ("node/findings/files.py", "from datetime"),
-        ("admin/certificate_expiry.py", "from datetime"),
+        ("cli/cluster/status.py", "from datetime"),
         # These only format and parse the dates of an archive.
         *{("archive/names.py", "from datetime"), ("cli/common/point_in_time.py", "from datetime")},
         ("runtime/stores/s3_client.py", "from datetime"),

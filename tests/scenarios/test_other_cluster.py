@@ -26,7 +26,7 @@ def is_unavailable(machine):
     return isinstance(reply, ErrorReply) and reply.code == "UNAVAILABLE"
 
 
-@pytest.mark.long
+@pytest.mark.soak  # CI has `test_a_node_of_another_cluster` in tests/integration
 def test_node_with_foreign_data_is_refused(machines):
     founders = machines.found(3, cluster_id="wrong", options=["--command-timeout-s=0.5"])
     one, two, three = founders

@@ -71,8 +71,9 @@ def test_left_out_client_does_nothing():
 
 
 def test_slower_tempo_has_fewer_faults():
-    fast = faults_of(OPTIONS)
-    slow = faults_of(changed(tempo=10))
+    clients = World(OPTIONS).clients
+    fast = faults_of(changed(seconds=10, without=clients))
+    slow = faults_of(changed(seconds=10, without=clients, tempo=10))
     assert sum(slow.values()) < sum(fast.values()) / 2
 
 

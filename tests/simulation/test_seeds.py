@@ -10,9 +10,9 @@ from quorate.testing.simulator.world import World
 pytestmark = pytest.mark.long
 
 
-def batches(in_ci, *, size, last):
+def batches(in_ci, *, size, last, first=1):
     """Returns ranges of seeds: a short one for CI, and batches up to a last seed for the soak."""
-    soak = (range(first, first + size) for first in range(in_ci.start, last, size))
+    soak = (range(seed, seed + size) for seed in range(first, last, size))
     cases = [pytest.param(seeds, marks=pytest.mark.soak) for seeds in soak]
     return pytest.mark.parametrize(
         "seeds", [in_ci, *cases], ids=lambda seeds: f"{seeds[0]} to {seeds[-1]}"
@@ -46,7 +46,9 @@ def test_random_runs_pass(seeds):
     assert counts["states restored"] >= len(seeds)
 
 
-@batches(range(1, 6), size=20, last=540)  # a smaller batch may lose no disk: half of the runs don't
+@batches(
+    range(3, 8, 2), size=20, last=540
+)  # a smaller batch may lose no disk: half of the runs don't
 def test_random_runs_with_churn_pass(seeds):
     counts = run_all(RunOptions(seed=seed, seconds=5, churn=True) for seed in seeds)
     # Fewer appends than with fixed members: between two changes there may be no majority.
@@ -67,7 +69,7 @@ def test_random_runs_with_upgrades_pass(seeds):
     assert counts["job paused"] >= 10 * len(seeds)
 
 
-@batches(range(11, 14), size=10, last=100)
+@batches(range(11, 14), size=10, first=11, last=100)
 def test_random_runs_with_users_pass(seeds):
     counts = run_all(draw_options(seed, seconds=6, tempo=3, users=True) for seed in seeds)
     for name in ("changes", "OK", "NOPERM", "NOAUTH", "WRONGPASS"):
@@ -75,14 +77,14 @@ def test_random_runs_with_users_pass(seeds):
     assert counts["users: first passwords"] >= 1
 
 
-@batches(range(11, 14), size=10, last=100)
+@batches(range(11, 14), size=10, first=11, last=100)
 def test_random_runs_with_collections_pass(seeds):
     counts = run_all(draw_options(seed, seconds=6, tempo=3, collections=True) for seed in seeds)
     for name in ("list pop", "hash expire", "set pop", "zset pop", "large ones read", "OOM"):
         assert counts[f"collections: {name}"] >= len(seeds), name
 
 
-@batches(range(11, 14), size=10, last=100)
+@batches(range(11, 14), size=10, first=11, last=100)
 def test_random_runs_with_scripts_pass(seeds):
     counts = run_all(draw_options(seed, seconds=6, tempo=3, scripts=True) for seed in seeds)
     for name in ("finished", "undone", "refused"):

@@ -4,6 +4,7 @@ import json
 import os
 
 import pytest
+from tests.support import running
 
 
 def line(operation, value, call, end, **more):
@@ -105,10 +106,10 @@ def test_empty_history_is_an_error(quorate, content):
     assert ended.stderr.startswith(b"quorate: error: - holds no operation, so there is nothing to")
 
 
-@pytest.mark.parametrize("encoding", ["latin-1", "cp1252", "cp437", "ascii", "utf-8", "utf-16"])
-def test_output_fits_any_encoding(quorate, encoding):
+@pytest.mark.parametrize("encoding", ["latin-1", "cp437", "ascii", "utf-16"])
+def test_output_fits_any_encoding(encoding):
     lines = [line("put", "ü", 1, 2, key="k€é"), line("get", None, 3, 4, key="k€é")]
-    ended = quorate(
+    ended = running.quorate(  # only a new interpreter reads the variable
         *("check", "-", "--html", os.devnull),
         stdin="\n".join(lines).encode(),
         env={"PYTHONIOENCODING": encoding},

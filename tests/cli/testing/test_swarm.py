@@ -16,7 +16,9 @@ def run_swarm(*arguments):
 
 @pytest.mark.interpreted
 def test_summary_of_several_runs():
-    result = run_swarm("--seeds", 3, "--first-seed", 5, "--seconds", 2)
+    result = run_swarm(
+        "--seeds", 3, "--first-seed", 5, "--seconds", 2, "--no-upgrade", "--foundings", 0
+    )
     assert result.exit_code == 0, result.output
     assert re.search(r"operations acknowledged +[\d,]+ +[\d,]+ +[\d,]+\n", result.output)
     assert re.search(r"\nfaults +times +in runs\nkill ", result.output)
@@ -27,7 +29,9 @@ def test_summary_of_several_runs():
 
 def test_page_is_written(tmp_path):
     page = tmp_path / "run.html"
-    result = run_swarm("--first-seed", 5, "--seconds", 1, "--record", page)
+    result = run_swarm(
+        "--first-seed", 5, "--seconds", 1, "--no-upgrade", "--foundings", 0, "--record", page
+    )
     assert result.exit_code == 0, result.output
     assert f"a page on seed 5: {page}" in result.output
     assert "seed 5" in page.read_text("utf-8")
@@ -35,7 +39,9 @@ def test_page_is_written(tmp_path):
 
 def test_unwritable_page_is_an_error(tmp_path):
     page = tmp_path / "missing" / "run.html"
-    result = run_swarm("--first-seed", 5, "--seconds", 1, "--record", page)
+    result = run_swarm(
+        "--first-seed", 5, "--seconds", 1, "--no-upgrade", "--foundings", 0, "--record", page
+    )
     assert "cannot write the page" in str(result.exception)
 
 
