@@ -81,7 +81,7 @@ class TransferProgress(msgspec.Struct, frozen=True, gc=False):
     size: int
 
 
-class SentPiece(msgspec.Struct, frozen=True, gc=False):
+class SentChunk(msgspec.Struct, frozen=True, gc=False):
     """An `InstallSnapshot` request that was sent."""
 
     id: int

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from quorate.raft.configuration import configuration_of
 from quorate.raft.leader.snapshot_transfer import (
     MAX_BACKOFF,
-    MAX_REMEMBERED_PIECES,
+    MAX_REMEMBERED_CHUNKS,
     SnapshotTransfer,
 )
 from quorate.raft.snapshot import SnapshotMetadata
@@ -115,7 +115,7 @@ def test_earlier_whole_snapshot_counts():
 
 def test_old_requests_are_forgotten():
     transfer = new_transfer()
-    for request_id in range(1, MAX_REMEMBERED_PIECES + 2):
+    for request_id in range(1, MAX_REMEMBERED_CHUNKS + 2):
         send(transfer, request_id)
     assert transfer.answered(1, SIZE) == 0
     assert transfer.answered(2, SIZE) == 5

@@ -13,7 +13,7 @@ from quorate.raft.leader.progress import Progress
 from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.leader.snapshot_transfer import (
     MAX_BACKOFF,
-    MAX_REMEMBERED_PIECES,
+    MAX_REMEMBERED_CHUNKS,
     SnapshotTransfer,
 )
 from quorate.raft.leader.spares import Spares
@@ -31,7 +31,7 @@ from quorate.raft.ready import ChunkToSend, FollowerState
 from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
-STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_PIECES
+STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
 """The leader stops waiting for a follower that makes no progress for this many append timeouts.
 
 By then an answer to a snapshot chunk would be ignored anyway.

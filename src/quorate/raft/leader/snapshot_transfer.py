@@ -7,10 +7,10 @@ then grows, because a slow link or disk would otherwise get every chunk twice.
 
 from collections import deque
 
-from quorate.raft.records import SentPiece, TransferProgress
+from quorate.raft.records import SentChunk, TransferProgress
 from quorate.raft.snapshot import SnapshotMetadata
 
-MAX_REMEMBERED_PIECES = 8
+MAX_REMEMBERED_CHUNKS = 8
 """How many of the newest requests to a follower may still be answered."""
 
 MAX_BACKOFF = 4
@@ -43,7 +43,7 @@ class SnapshotTransfer:
         self._expires_at: int | None = None
         self._backoff = 1
         self._repeats = 0
-        self._pieces: deque[SentPiece] = deque(maxlen=MAX_REMEMBERED_PIECES)
+        self._chunks: deque[SentChunk] = deque(maxlen=MAX_REMEMBERED_CHUNKS)
 
     @property
     def expires_at(self) -> int | None:
@@ -77,7 +77,7 @@ class SnapshotTransfer:
     def sent(self, request_id: int, length: int, *, now: int, timeout_us: int) -> None:
         """Notes that the chunk at `offset` was sent."""
         is_last = self.offset + length == self.size
-        self._pieces.append(SentPiece(request_id, self.snapshot.index, self.size, is_last))
+        self._chunks.append(SentChunk(request_id, self.snapshot.index, self.size, is_last))
         if self._expires_at is not None:
             self._backoff = min(2 * self._backoff, MAX_BACKOFF)
             self._repeats += 1
@@ -106,16 +106,16 @@ class SnapshotTransfer:
             The index of a snapshot that the follower has completely and durably now; else 0. It may
             be older than the snapshot being sent now.
         """
-        piece = next((piece for piece in self._pieces if piece.id == request_id), None)
-        if piece is None:
+        chunk = next((chunk for chunk in self._chunks if chunk.id == request_id), None)
+        if chunk is None:
             return 0
-        if piece.index == self.snapshot.index:
+        if chunk.index == self.snapshot.index:
             if self.offset < next_offset <= self.size:
                 self.offset = next_offset
                 self.is_doubted = False
                 self._expires_at = None
                 self._repeats = 0
-            elif piece == self._pieces[-1] and 0 <= next_offset < max(self.offset, 1):
+            elif chunk == self._chunks[-1] and 0 <= next_offset < max(self.offset, 1):
                 self.offset = next_offset
-                self.is_doubted = self.is_doubted or (piece.is_last and next_offset == 0)
-        return piece.index if next_offset == piece.size else 0
+                self.is_doubted = self.is_doubted or (chunk.is_last and next_offset == 0)
+        return chunk.index if next_offset == chunk.size else 0

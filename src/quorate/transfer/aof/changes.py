@@ -10,10 +10,12 @@ from typing import NamedTuple
 
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.errors import CommandError
+from quorate.kv.table.shebang import library_name
 from quorate.transfer.loading import STRING_PIECE_BYTES, Words, commands_for, expire_fields
 from quorate.transfer.loading import obstacle_of as obstacle_of_record
-from quorate.transfer.rdb import read_dump
-from quorate.transfer.records import PART_MEMBERS, KeyRecord, StringRecord
+from quorate.transfer.rdb import read_dump, read_libraries
+from quorate.transfer.records import PART_MEMBERS, KeyRecord, LibraryRecord, StringRecord
 from quorate.transfer.translation import (
     MAX_BYTES,
     MAX_WORDS,
@@ -255,3 +257,40 @@ def _in_parts(arguments: Words) -> list[Words]:
 
 def _parts(arguments: Words, length: int) -> list[Words]:
     return [arguments[start : start + length] for start in range(0, len(arguments), length)]
+
+
+# ---------------------------------------------------------------------- functions
+
+
+class Libraries:
+    """The libraries of functions that remain after the `FUNCTION` commands of the files."""
+
+    def __init__(self) -> None:
+        self._by_name: dict[bytes, LibraryRecord] = {}
+
+    def records(self) -> list[LibraryRecord]:
+        return list(self._by_name.values())
+
+    def add(self, record: LibraryRecord) -> None:
+        try:
+            name = library_name(record.code)
+        except CommandError:  # the cluster will say why it does not load
+            name = record.code
+        self._by_name[name] = record
+
+    def execute(self, arguments: Words) -> None:
+        """Executes `FUNCTION`. Raises `ValueError` or `IndexError` for unknown arguments."""
+        match arguments[1].upper(), arguments[2:]:
+            case b"LOAD", [*_, code]:
+                self.add(LibraryRecord(code))
+            case b"DELETE", [name]:
+                self._by_name.pop(name, None)
+            case b"FLUSH", _:
+                self._by_name.clear()
+            case b"RESTORE", [payload, *policy]:
+                if b"FLUSH" in map(bytes.upper, policy):
+                    self._by_name.clear()
+                for record in read_libraries(payload):
+                    self.add(record)
+            case _:
+                raise ValueError(arguments[1])

@@ -24,8 +24,7 @@ from quorate.tools.importing.reports import (
 )
 from quorate.tools.importing.target import Target
 from quorate.transfer import rdb, translation
-from quorate.transfer.aof.changes import CommandEffect, UnknownCommandError, changes_of
-from quorate.transfer.aof.libraries import Libraries
+from quorate.transfer.aof.changes import CommandEffect, Libraries, UnknownCommandError, changes_of
 from quorate.transfer.aof.reader import CommandReader
 from quorate.transfer.loading import Words
 from quorate.transfer.records import KeyRecord, LibraryRecord, SourceError
