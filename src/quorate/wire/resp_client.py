@@ -6,7 +6,7 @@ server, or another program that answers on the port, could exhaust the client's 
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
 import hiredis
 import msgspec
@@ -24,6 +24,8 @@ _MAX_DEPTH = 40  # of arrays within arrays; the result of a script has up to 32
 _MAX_LINE_BYTES = 64 * 1024  # of a simple string or an error
 _VERBATIM_PREFIX_BYTES = len(b"txt:")
 
+_ok_or_bulk_header = re.compile(rb"\+OK\r\n|\$([1-9][0-9]{0,8})\r\n").match
+"""A shorter way for the most frequent replies."""
 _rest_of_line = re.compile(rb"[^\r\n]*").match
 
 
@@ -82,11 +84,11 @@ _RESP3_LINES: dict[str, Callable[[bytes], ReceivedReply]] = {
 }
 
 
-class _Aggregate(NamedTuple):
+class _Aggregate(msgspec.Struct):
     """An array, set, push or map whose elements are still arriving."""
 
     kind: str
-    length: int
+    missing: int
     items: list[ReceivedReply]
 
 
@@ -110,6 +112,7 @@ class ReplyParser:
     ) -> None:
         self._max_bytes = (limits or ReplyLimits()).max_reply_bytes
         self._lines = {"+": status, "-": error, **_RESP3_LINES}
+        self._ok = status(b"OK")
         self._takes_runs = status is bytes  # hiredis cannot tell a status from a bulk string
         self._unparsed = bytearray()  # the beginning of an incomplete line or bulk string
         self._needed_bytes = 0  # before that is parsed again
@@ -143,7 +146,7 @@ class ReplyParser:
         replies: list[ReceivedReply] = []
         position, limit = 0, self._room_bytes
         while position < len(data):
-            if self._open and self._takes_runs:
+            if self._open and self._takes_runs and self._open[-1].missing % SMALL_REPLIES == 1:
                 position = self._take_runs(data, position, limit)
                 if position == len(data):
                     break
@@ -169,29 +172,30 @@ class ReplyParser:
 
         Returns the position behind them.
         """
-        _, length, items = self._open[-1]
-        missing, end = length - len(items), position
-        while missing % SMALL_REPLIES == 1 and missing > SMALL_REPLIES:
+        array, end, count = self._open[-1], position, 0
+        while array.missing - count > SMALL_REPLIES:
             run = match_small_replies(data, end)
             if run is None or run.end() > limit:
                 break
-            missing, end = missing - SMALL_REPLIES, run.end()
-        if end > position:
+            end, count = run.end(), count + SMALL_REPLIES
+        if count:
             reader = hiredis.Reader()
-            reader.feed(b"*%d\r\n" % (length - len(items) - missing))
+            reader.feed(b"*%d\r\n" % count)
             reader.feed(data, position, end - position)
-            items += reader.gets()
+            array.items += reader.gets()
+            array.missing -= count
         return end
 
     def _completes_reply(self, item: ReceivedReply, replies: list[ReceivedReply]) -> bool:
         """Adds an item to its aggregate, and so on outwards; a whole reply goes to `replies`."""
         while self._open:
-            kind, length, items = self._open[-1]
-            items.append(item)
-            if len(items) < length:
+            aggregate = self._open[-1]
+            aggregate.items.append(item)
+            aggregate.missing -= 1
+            if aggregate.missing:
                 return False
             self._open.pop()
-            item = _AGGREGATES[kind](items)
+            item = _AGGREGATES[aggregate.kind](aggregate.items)
         replies.append(item)
         return True
 
@@ -200,6 +204,10 @@ class ReplyParser:
 
         If the item is incomplete, the end is beyond `data`, or `position` if it is not known yet.
         """
+        if common := _ok_or_bulk_header(data, position):
+            if common[1] is None:
+                return self._ok, common.end()
+            return _bulk(data, common.end(), int(common[1]), 0)
         kind = chr(data[position])
         if kind in self._lines:
             return self._line(self._lines[kind], data, position)
