@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from tests.client.core.fake_cluster import FakeCluster
+from tests.support.event_loops import on_both_loops
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
@@ -39,6 +40,7 @@ async def test_concurrent_calls_share_connection(cluster):
     assert [len(server.connections) for server in cluster.servers] == [1, 0]
 
 
+@on_both_loops
 async def test_cancelled_write_is_fenced(cluster):
     async with AsyncClerk(cluster.addresses) as clerk:
         await clerk.append("k", "a")
@@ -53,6 +55,7 @@ async def test_cancelled_write_is_fenced(cluster):
         assert await clerk.append("k", "c") == 2
 
 
+@on_both_loops
 async def test_cancel_after_outcome(cluster):
     """The call is cancelled when its outcome is set, but its task has not continued yet."""
     async with AsyncClerk(cluster.addresses) as clerk:
@@ -63,6 +66,7 @@ async def test_cancel_after_outcome(cluster):
         assert await clerk.append("k", "b") == 1
 
 
+@on_both_loops
 async def test_close_ends_calls(cluster):
     arrived = hold_back(cluster, b"APPEND")
     clerk = AsyncClerk(cluster.addresses)
@@ -73,6 +77,7 @@ async def test_close_ends_calls(cluster):
         await write
 
 
+@on_both_loops
 async def test_close_while_connecting():
     clerk = AsyncClerk("nowhere.invalid:1")
     write = asyncio.create_task(clerk.append("k", "x"))

@@ -5,6 +5,7 @@ import random
 
 import pytest
 from tests.integration.load import Ledger
+from tests.support.event_loops import on_both_loops
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.clerk.asynchronous import AsyncClerk
@@ -42,6 +43,7 @@ async def check_appends(cluster, key, fail, *, clients=40):
 
 
 @pytest.mark.long
+@on_both_loops
 async def test_async_clerk_after_leader_failure(healed_cluster, key):
     def fail():
         leader = healed_cluster.leader()

@@ -15,6 +15,7 @@ import pytest
 import redis
 from redis.connection import _RESP2Parser
 from tests.integration.lossy_proxy import losing_reply
+from tests.support.event_loops import on_both_loops
 from tests.support.eventually import HANG_S
 
 import quorate
@@ -125,7 +126,7 @@ async def test_lock(cluster, url, make, key, lost):
 
 @pytest.mark.long
 async def test_unknown_outcome_is_no_watch_error(start_cluster, make, key):
-    cluster = start_cluster(nodes=1)
+    cluster = await asyncio.to_thread(start_cluster, nodes=1)
     with losing_reply(cluster.address(1), b"INCRBY", lambda: cluster.kill(1)) as port:
         pipe = make(
             host="127.0.0.1", port=port, retry_timeout=0.1, socket_timeout=HANG_S
@@ -192,6 +193,7 @@ async def test_clients_share_sessions(cluster, make, key):
     assert session.next_seq > 2
 
 
+@on_both_loops
 async def test_cancelled_call_leaves_no_reply_behind(cluster, key):
     executed, cancelled = threading.Event(), threading.Event()
     with losing_reply(

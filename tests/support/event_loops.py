@@ -24,7 +24,14 @@ class SteppedLoop(asyncio.SelectorEventLoop):
         self._time_s += seconds
 
 
-FACTORIES = {"production": uvloop.new_event_loop, "stepped": SteppedLoop}
+FACTORIES = {
+    "production": uvloop.new_event_loop,
+    "standard": asyncio.SelectorEventLoop,
+    "stepped": SteppedLoop,
+}
+
+on_both_loops = pytest.mark.asyncio(loop_factories=["production", "standard"])
+"""Marks a test of a client, which most programs run on the standard loop."""
 
 stepped = pytest.mark.asyncio(loop_factories=["stepped"])
 """Marks a test that moves the clock itself, by `asyncio.get_running_loop().step()`."""

@@ -5,7 +5,7 @@ from tests.cli.in_process import quorate
 from tests.support.running import error_of
 
 from quorate import Clerk
-from quorate.cli.shell.connection import Connection
+from quorate.cli.shell.connection import ShellConnection
 from quorate.cli.shell.help import Help
 from quorate.client.connection.access import ANONYMOUS
 
@@ -43,7 +43,7 @@ def test_replies_look_alike_in_both_protocols(servers, protocol):
 
 
 def test_help_and_completion_know_choices(cluster):
-    with Connection(cluster.servers[0], ANONYMOUS) as connection:
+    with ShellConnection(cluster.servers[0], ANONYMOUS) as connection:
         known = Help(connection.call(b"COMMAND", b"DOCS"))
     assert known.describe("lmove")[0] == "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>"
     assert known.complete(["lmove", "a", "b"], "") == ["LEFT", "RIGHT"]

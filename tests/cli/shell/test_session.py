@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from quorate.cli.shell.session import NoServerError, Session, UnansweredError
+from quorate.cli.shell.session import NoServerError, ShellSession, UnansweredError
 from quorate.codec.origin import Origin, identity_reply
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -75,7 +75,7 @@ def servers():
 
 @pytest.fixture
 def session(servers):
-    session = Session([server.address for server in servers])
+    session = ShellSession([server.address for server in servers])
     yield session
     session.close()
 
@@ -166,6 +166,6 @@ def test_an_incomplete_transaction_is_not_executed(servers, session):
 
 
 def test_no_server():
-    session = Session([f"{LOOPBACK}:{port}" for port in free_ports(2)])
+    session = ShellSession([f"{LOOPBACK}:{port}" for port in free_ports(2)])
     with pytest.raises(NoServerError, match=r"refused.*refused"):
         session.execute([b"GET", b"k"])

@@ -16,7 +16,7 @@ from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of, quorate
 
 from quorate import AsyncClerk, Clerk, NoPermissionError, TlsError
-from quorate.cli.shell.session import NoServerError, Session
+from quorate.cli.shell.session import NoServerError, ShellSession
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
@@ -49,7 +49,7 @@ def ca(cluster):
 
 
 def set_user(cluster, rules):
-    with contextlib.closing(Session(cluster.servers, cluster.access)) as session:
+    with contextlib.closing(ShellSession(cluster.servers, cluster.access)) as session:
         assert session.execute(f"ACL SETUSER {rules}".encode().split()).text == "OK"
 
 
@@ -203,7 +203,9 @@ def test_new_node_knows_only_the_default_user(cluster, tmp_path):
 def test_shell_repeats_its_last_login(cluster, login):
     set_user(cluster, "typist reset on >first +@all")
     whoami = [b"ACL", b"WHOAMI"]
-    with contextlib.closing(Session(cluster.servers[:1], Access(tls=cluster.access.tls))) as shell:
+    with contextlib.closing(
+        ShellSession(cluster.servers[:1], Access(tls=cluster.access.tls))
+    ) as shell:
         assert shell.execute(whoami).code == "NOAUTH"
         shell.execute([*login.split(), b"first"])
         shell.connect().close()

@@ -16,10 +16,10 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.shell.connection import Connection, ShellReply
+from quorate.cli.shell.connection import ShellConnection, ShellReply
 from quorate.cli.shell.editing import line_editor
 from quorate.cli.shell.help import Help
-from quorate.cli.shell.session import NoServerError, Session, UnansweredError
+from quorate.cli.shell.session import NoServerError, ShellSession, UnansweredError
 from quorate.cli.shell.shapes import Shapes
 from quorate.cli.shell.text import escape, format_reply, format_text, split_words
 from quorate.client.connection.access import Access
@@ -48,7 +48,7 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
     if sys.stdin is None:
         raise CommandFailure("there are no commands to read: standard input is closed")
     servers = check_one_cluster(servers, access)
-    with contextlib.closing(Session(servers, access)) as session:
+    with contextlib.closing(ShellSession(servers, access)) as session:
         try:
             session.connect()
         except NoServerError as error:
@@ -62,7 +62,7 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
 class _Shell:
     """Executes lines, and prints the replies and what has gone wrong."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: ShellSession) -> None:
         self._session = session
         self._help: Help | None = None
         self._shapes = Shapes()
@@ -192,7 +192,7 @@ class _Shell:
         """Asks on a connection of its own, because this one may be in a transaction."""
         if self._help is None:
             self._session.connect()
-            with Connection(self._session.server, self._session.access) as connection:
+            with ShellConnection(self._session.server, self._session.access) as connection:
                 docs = connection.call(b"COMMAND", b"DOCS")
             if access_error_of(docs) is not None:
                 raise PermissionError(str(docs))

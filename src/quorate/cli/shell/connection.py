@@ -35,7 +35,7 @@ def reply_parser() -> ReplyParser:
     )
 
 
-class Connection:
+class ShellConnection:
     """A connection that executes one command at a time, in RESP3. A failed call closes it.
 
     Args:
@@ -92,7 +92,10 @@ class Connection:
     def receive(self) -> ShellReply:
         """Returns the next reply or message; raises the errors of `call`."""
         with self._closed_on_failure():
-            return cast("ShellReply", self._connection.replies(1)[0])
+            try:
+                return cast("ShellReply", self._connection.replies(1)[0])
+            except ConnectionResetError as error:
+                raise ConnectionResetError("it ended the connection") from error
 
     @property
     def is_open(self) -> bool:

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 
 from quorate.admin.access_advice import with_advice
-from quorate.cli.shell.connection import Connection, ShellReply
+from quorate.cli.shell.connection import ShellConnection, ShellReply
 from quorate.cli.shell.text import escape
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
 from quorate.client.core.cluster_pin import ClusterPin
@@ -40,7 +40,7 @@ class UnansweredError(Exception):
         self.may_be_executed = may_be_executed
 
 
-class Session:
+class ShellSession:
     """Executes commands on one of the servers.
 
     Args:
@@ -58,7 +58,7 @@ class Session:
         self.access = access
         self._servers = deque(servers)
         self._pin = ClusterPin()
-        self._connection: Connection | None = None
+        self._connection: ShellConnection | None = None
         self._repeatable = _ABOUT_THE_CONNECTION
         self._has_watched = False
         self._must_discard = False
@@ -141,7 +141,7 @@ class Session:
             self._end_transaction()
         return UnansweredError(f"{no_reply}: {outcome}", may_be_executed=may_be_executed)
 
-    def connect(self, login: Access | None = None) -> Connection:
+    def connect(self, login: Access | None = None) -> ShellConnection:
         """Returns the connection, or a new one if the server has ended it.
 
         Args:
@@ -172,9 +172,9 @@ class Session:
         self.server = ""
         raise NoServerError(with_advice(f"no server can be reached: {'; '.join(failures)}"))
 
-    def _prepared_connection(self, server: str, access: Access) -> Connection:
+    def _prepared_connection(self, server: str, access: Access) -> ShellConnection:
         """Connects, and restores what was chosen on the last connection."""
-        connection = Connection(server, access)
+        connection = ShellConnection(server, access)
         self._check_cluster(connection)
         descriptions = connection.call(b"COMMAND")
         if isinstance(descriptions, list):
@@ -185,7 +185,7 @@ class Session:
             connection.require(b"MULTI")
         return connection
 
-    def _check_cluster(self, connection: Connection) -> None:
+    def _check_cluster(self, connection: ShellConnection) -> None:
         """Closes a connection to another cluster than before, and raises `PermissionError`."""
         replies = map(connection.call, () if connection.needs_login else CLUSTER_QUERIES)
         answer = parse_identity_reply(

@@ -198,7 +198,7 @@ class BaseClerk(HandleSource[Mode_co]):
     ) -> Iterator[bytes] | AsyncIterator[bytes]:
         """Yields all keys that begin with `prefix`, in no particular order.
 
-        The servers are asked for up to 1,000 keys at a time, and `timeout` is for each of these
+        The nodes are asked for up to 1,000 keys at a time, and `timeout` is for each of these
         reads. A key that exists all the time comes exactly once. One that is created or deleted
         meanwhile comes once or not at all.
         """

@@ -30,7 +30,7 @@ class Clerk(BaseClerk[Blocking]):
     Every method can raise:
 
         NotExecutedError: the operation was not executed and never will be. Its subclass
-            `CommandError` means that the servers refuse the command, because its value is too large
+            `CommandError` means that the nodes refuse the command, because its value is too large
             for example. `AccessError` means that TLS, the login or a permission has failed.
         OutcomeUnknownError: the write was executed once or not at all. Reads never raise this.
         TypeError: a key or value is neither bytes nor str.
@@ -42,14 +42,14 @@ class Clerk(BaseClerk[Blocking]):
     needs a Clerk of its own. Ctrl-C ends a call like a timeout.
 
     Args:
-        servers: addresses of servers of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
+        servers: addresses of nodes of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
             strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
             them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login.
         username: the user to log in as; `default` if there is only a password.
         password: of that user.
         tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
         ca: a file with the authorities to trust; by default those of the system.
-        cert: a file with the Clerk's own certificate, for servers that ask for one.
+        cert: a file with the Clerk's own certificate, for nodes that ask for one.
         key: a file with its private key.
         settings: limits and timeouts.
 

@@ -211,7 +211,9 @@ def parse_status(reply: bytes) -> NodeStatus | None:
         status = _decode_status(reply)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
-    if status.findings is None and status.certificates:  # an earlier release, which tells no date
+    if (
+        status.findings is None and status.certificates
+    ):  # an earlier release, which reports no Unix time
         return msgspec.structs.replace(status, clock_ms=wall_clock_ms())
     return status
 

@@ -1,7 +1,7 @@
 """The TLS of a client's connection, without I/O.
 
 Clients encrypt here, and not in a socket or transport. So they count the same bytes as the system
-does, which tells them whether a large request still moves on a slow line.
+does, which shows whether a large request still moves on a slow line.
 """
 
 import ssl

@@ -19,10 +19,10 @@ class NotExecutedError(ClerkError):
 
 
 class CommandError(NotExecutedError):
-    """The servers refuse the command, because its value is too large for example.
+    """The nodes refuse the command, because its value is too large for example.
 
-    Calling again with the same arguments does not help. The text begins with the server's own:
-    `ERR ...`, or `WRONGTYPE ...` if the key holds another type. A key or value that no server would
+    Calling again with the same arguments does not help. The text begins with the node's own:
+    `ERR ...`, or `WRONGTYPE ...` if the key holds another type. A key or value that no node would
     read is refused by the Clerk itself.
     """
 
@@ -36,7 +36,7 @@ class AccessError(NotExecutedError):
 
 
 class AuthenticationError(AccessError):
-    """The servers need a password, or refuse this user or password."""
+    """The nodes need a password, or refuse this user or password."""
 
 
 class NoPermissionError(AccessError):
@@ -56,7 +56,7 @@ class WrongClusterError(NotExecutedError):
 
 
 class UnavailableError(NotExecutedError):
-    """No server answered the read before its deadline. Reads change nothing."""
+    """No node answered the read before its deadline. Reads change nothing."""
 
 
 class TooManySessionsError(NotExecutedError):
@@ -78,17 +78,17 @@ class OutcomeUnknownError(ClerkError):
 class SessionExpiredError(OutcomeUnknownError):
     """The session expired after the write had been sent more than once.
 
-    With the session, the servers have forgotten whether they executed the write. They will not
+    With the session, the nodes have forgotten whether they executed the write. They will not
     execute it any more.
     """
 
 
 class ReplyLostError(OutcomeUnknownError):
-    """The write was executed once, and the servers have not kept its reply."""
+    """The write was executed once, and the nodes have not kept its reply."""
 
 
 class PartlyExecutedError(OutcomeUnknownError):
-    """A write of a transaction failed on the servers, and its other writes were executed once."""
+    """A write of a transaction failed on the nodes, and its other writes were executed once."""
 
 
 class ScriptError(OutcomeUnknownError):
@@ -111,15 +111,15 @@ class Meaning(enum.Enum):
     INVALID = enum.auto()
     """Not executed; sending it again would not help. Reported to the caller."""
     TRY_ELSEWHERE = enum.auto()
-    """Not executed. Sent again, preferably to another server."""
+    """Not executed. Sent again, preferably to another node."""
     TRY_LATER = enum.auto()
-    """Not executed, and every server would refuse it now. Sent again after a pause."""
+    """Not executed, and every node would refuse it now. Sent again after a pause."""
     SESSION_EXPIRED = enum.auto()
     """Not executed, and neither is anything else sent in this session from now on."""
     SESSION_MISUSED = enum.auto()
     """Refused because another program has written in the session. Reported to the caller."""
     UNKNOWN = enum.auto()
-    """Executed or not, now or later. Sent again, preferably to another server."""
+    """Executed or not, now or later. Sent again, preferably to another node."""
 
 
 _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
@@ -159,7 +159,7 @@ _TOO_LARGE = tuple(
 
 
 def ends_connection(refusal: ErrorReply) -> bool:
-    """Whether the server reads nothing behind the request. At level 1, a large one does that."""
+    """Whether the node reads nothing behind the request. At level 1, a large one does that."""
     return refusal.code == "ERR" and refusal.text.startswith("Protocol error")
 
 

@@ -10,15 +10,15 @@ from quorate.client.connection.asynchronous import AsyncConnection
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 
-class Listener(Protocol):
-    def replies_arrived(self, connection: "Connection", replies: list[ReceivedReply]) -> None:
+class LoadListener(Protocol):
+    def replies_arrived(self, connection: "LoadConnection", replies: list[ReceivedReply]) -> None:
         """Takes the replies to the first requests in `connection.waiting`, and removes those."""
 
-    def connection_lost(self, connection: "Connection") -> None:
+    def connection_lost(self, connection: "LoadConnection") -> None:
         """Learns that the requests in `connection.waiting` will get no reply."""
 
 
-class Connection:
+class LoadConnection:
     """A connection to one server.
 
     Attributes:
@@ -26,7 +26,7 @@ class Connection:
         waiting: when each unanswered request was due, in microseconds of `monotonic_us`.
     """
 
-    def __init__(self, server: str, access: Access, listener: Listener) -> None:
+    def __init__(self, server: str, access: Access, listener: LoadListener) -> None:
         self.server = server
         self.waiting: deque[int] = deque()
         self._greeting = access.login or (b"PING",)

@@ -16,7 +16,7 @@ from typing import Protocol
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.bench.connection import Connection
+from quorate.tools.bench.connection import LoadConnection
 from quorate.wire.resp_client import ReceivedReply
 
 MAX_UNANSWERED_BYTES = 64 * 1024 * 1024
@@ -57,7 +57,7 @@ class Load:
         self._recorder = recorder
         self._timeout_s = timeout_s
         self._expected = expected
-        self._connections: list[Connection] = []
+        self._connections: list[LoadConnection] = []
         self._pipelined: Iterator[bytes] = iter(())
         self._pipeline = 1
         self._unanswered = 0
@@ -71,7 +71,7 @@ class Load:
     ) -> None:
         """Opens connections to the servers in turn; raises `NoAnswerError` if one fails."""
         for server in islice(cycle(servers), count):
-            connection = Connection(server, access, self)
+            connection = LoadConnection(server, access, self)
             await connection.open(timeout_s=timeout_s)
             self._connections.append(connection)
 
@@ -109,7 +109,7 @@ class Load:
         async with self.at_full_speed(requests, pipeline=pipeline):
             await self._wait_for_replies()
 
-    def _send_pipeline(self, connection: Connection) -> None:
+    def _send_pipeline(self, connection: LoadConnection) -> None:
         if requests := list(islice(self._pipelined, self._pipeline)):
             self._send(connection, requests, [monotonic_us()] * len(requests))
 
@@ -140,7 +140,7 @@ class Load:
     ) -> int:
         """Sends the requests that are due, within the limits; returns how many are held back."""
         due = 1 + int((monotonic_us() - begun_us) * rate / 1e6)
-        batches: dict[Connection, tuple[list[bytes], list[int]]] = {}
+        batches: dict[LoadConnection, tuple[list[bytes], list[int]]] = {}
         unanswered = self._unanswered
         last = min(due, self._scheduled + at_most)
         while self._scheduled < last and self._connections and unanswered < MAX_UNANSWERED:
@@ -159,11 +159,11 @@ class Load:
 
     # ------------------------------------------------------------------ outcomes
 
-    def _send(self, connection: Connection, requests: list[bytes], due_us: list[int]) -> None:
+    def _send(self, connection: LoadConnection, requests: list[bytes], due_us: list[int]) -> None:
         self._unanswered += len(requests)
         connection.send(b"".join(requests), due_us)
 
-    def replies_arrived(self, connection: Connection, replies: list[ReceivedReply]) -> None:
+    def replies_arrived(self, connection: LoadConnection, replies: list[ReceivedReply]) -> None:
         self._replied_us = now_us = monotonic_us()
         for reply in replies:
             due_us = connection.waiting.popleft()
@@ -177,10 +177,10 @@ class Load:
             self._send_pipeline(connection)
         self._settle(len(replies))
 
-    def connection_lost(self, connection: Connection) -> None:
+    def connection_lost(self, connection: LoadConnection) -> None:
         self._drop(connection, f"no reply: the connection to {connection.server} was lost")
 
-    def _drop(self, connection: Connection, reason: str) -> None:
+    def _drop(self, connection: LoadConnection, reason: str) -> None:
         self._connections.remove(connection)
         connection.close()
         self.lost += 1

@@ -31,7 +31,7 @@ def reason_of(error: OSError) -> str:
     return tls_problem(error) or error.strerror or str(error)
 
 
-class Connection(BlockingConnection):
+class ImportConnection(BlockingConnection):
     """Connects and logs in. All methods raise `OSError`, and then the connection is of no use.
 
     An error reply is a `ReplyError`, as the core of `quorate.Redis` expects it.

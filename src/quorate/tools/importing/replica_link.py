@@ -17,7 +17,7 @@ import time
 from typing import IO
 
 from quorate.client.connection.access import Access
-from quorate.tools.importing.connection import Connection, is_refusal, reason_of
+from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.reports import Console, ImportFailedError
 from quorate.tools.importing.source import MAX_OUTAGE_S, RETRY_PAUSE_S, SILENCE_S, source_lost
 from quorate.tools.importing.spool import ChangeSpool, spool_is_full
@@ -65,7 +65,7 @@ class ReplicaLink:
         self._watch = watch
         # Redis takes a new replica for one at the offset 0, where a new source stands too.
         self._least_acknowledged = 1 if offset == 0 else 0
-        self._connection: Connection | None = None
+        self._connection: ImportConnection | None = None
         self._buffer = b""
         self._received = 0  # the offset of the last byte in the spool
         self._failure: ImportFailedError | OSError | None = None
@@ -148,7 +148,10 @@ class ReplicaLink:
         """Connects, and returns the reply to `PSYNC`."""
         if self._connection is not None:
             self._connection.close()
-        self._connection, self._buffer = Connection(self._address, self._access, SILENCE_S), b""
+        self._connection, self._buffer = (
+            ImportConnection(self._address, self._access, SILENCE_S),
+            b"",
+        )
         self._connection.call(_GREETING)
         early = [self._acknowledgement()] * self._least_acknowledged
         self._connection.send([[b"PSYNC", self.history, offset], *early])

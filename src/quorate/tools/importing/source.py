@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
-from quorate.tools.importing.connection import Connection, is_refusal, reason_of
+from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.reports import ImportFailedError
 from quorate.transfer.loading import Words
 from quorate.transfer.translation import Key
@@ -89,7 +89,7 @@ class Source:
         self.name = ""
         self.is_replica = self.has_dates = self.has_field_deadlines = False
         self._is_in_cluster = False
-        self._connection: Connection | None = None
+        self._connection: ImportConnection | None = None
 
     def close(self) -> None:
         if self._connection is not None:
@@ -99,7 +99,7 @@ class Source:
     def connect(self) -> None:
         """Finds out what the source is, and refuses one that cannot be followed."""
         try:
-            self._connection = Connection(self.address, self.access, FIRST_REPLY_S)
+            self._connection = ImportConnection(self.address, self.access, FIRST_REPLY_S)
             (reply,) = self._connection.call([[b"INFO"]])
             self._connection.timeout_s = SILENCE_S
         except OSError as error:
@@ -157,7 +157,7 @@ class Source:
         while True:
             try:
                 if self._connection is None:
-                    self._connection = Connection(self.address, self.access, SILENCE_S)
+                    self._connection = ImportConnection(self.address, self.access, SILENCE_S)
                 replies = self._connection.call(commands)
                 for reply in replies:
                     if isinstance(reply, Exception) and str(reply).startswith(("LOADING", "BUSY ")):

@@ -15,7 +15,7 @@ from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult, Steps, Words
 from quorate.kv.data.keyspace import DATABASES
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.importing.connection import Connection, is_refusal, reason_of
+from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.reports import ImportFailedError
 
 FIRST_CONTACT_US = 5_000_000
@@ -60,7 +60,7 @@ class Target:
         self._access = access
         self._cluster = KnownCluster(tuple(servers))
         self._pin = ClusterPin(follows=False)
-        self._connection: Connection | None = None
+        self._connection: ImportConnection | None = None
         self._under_way: _Call | None = None
         self._new_route(FIRST_CONTACT_US)
 
@@ -165,7 +165,9 @@ class Target:
                     match step:
                         case Connect(address):
                             self.close()
-                            self._connection = Connection(address, self._access, REPLY_TIMEOUT_S)
+                            self._connection = ImportConnection(
+                                address, self._access, REPLY_TIMEOUT_S
+                            )
                         case Exchange(commands):
                             assert self._connection is not None
                             result.is_sent = True

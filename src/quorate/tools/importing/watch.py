@@ -14,7 +14,7 @@ import threading
 import time
 
 from quorate.client.connection.access import Access
-from quorate.tools.importing.connection import Connection
+from quorate.tools.importing.connection import ImportConnection
 from quorate.tools.importing.reports import ImportFailedError
 from quorate.tools.importing.source import FIRST_REPLY_S, Source, fields_of
 
@@ -96,7 +96,7 @@ class SourceWatch:
     def _run(self) -> None:
         while not self._closing.is_set():
             try:
-                connection = Connection(self._address, self._access, FIRST_REPLY_S)
+                connection = ImportConnection(self._address, self._access, FIRST_REPLY_S)
                 try:
                     self._poll(connection)
                 finally:
@@ -105,7 +105,7 @@ class SourceWatch:
                 self.is_shutting_down = False
                 self._closing.wait(POLL_S)
 
-    def _poll(self, connection: Connection) -> None:
+    def _poll(self, connection: ImportConnection) -> None:
         while not self._closing.wait(POLL_S):
             server, replication = map(fields_of, connection.call(_QUESTIONS))
             self.is_shutting_down = "shutdown_in_milliseconds" in server
@@ -116,7 +116,7 @@ class SourceWatch:
             if is_waiting and not (self._replicas or self._had_replicas):
                 self._abort_failover(connection)
 
-    def _abort_failover(self, connection: Connection) -> None:
+    def _abort_failover(self, connection: ImportConnection) -> None:
         (reply,) = connection.call([[b"FAILOVER", b"ABORT"]])
         if not isinstance(reply, Exception):
             self.has_aborted_failover = True

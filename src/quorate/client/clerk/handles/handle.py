@@ -16,7 +16,7 @@ ByName: TypeAlias = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes 
 
 
 class Handle(Generic[Mode_co]):
-    """Names a collection on the servers, and holds none of its data.
+    """Names a collection on the nodes, and holds none of its data.
 
     A missing key counts as an empty collection.
 

@@ -12,7 +12,7 @@ from quorate.client.clerk.handles.sorted_sets import SortedSetHandle
 
 
 class HandleSource(Generic[Mode_co]):
-    """Makes handles, which sends nothing to the servers."""
+    """Makes handles, which sends nothing to the nodes."""
 
     def list(self, key: bytes | str, *, timeout: float | None = None) -> ListHandle[Mode_co]:
         """Returns a handle of the list in `key`; `timeout` is for each of its calls."""

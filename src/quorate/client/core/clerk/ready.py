@@ -1,4 +1,4 @@
-"""What the core of a Clerk tells its driver to do: the return value of `ClerkCore.take_ready`."""
+"""The orders of a Clerk's core to its driver: the return value of `ClerkCore.take_ready`."""
 
 from typing import Any
 

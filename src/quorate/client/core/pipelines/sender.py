@@ -47,7 +47,7 @@ class Sender:
         self._moves = self._failover.moves  # of the cluster that the call has used last
 
     def error_for(self, failure: NoRouteError) -> Exception:
-        """Returns the exception that tells the outcome of a call that ends here."""
+        """Returns the exception that states the outcome of a call that ends here."""
         if self._has_written or self._is_in_doubt:
             return OutcomeUnknownError(f"{_UNKNOWN} ({failure})")
         return failure.refusal or NotExecutedError(f"the call was not executed ({failure})")
