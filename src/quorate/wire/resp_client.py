@@ -136,7 +136,7 @@ class ReplyParser:
             data = bytes(self._unparsed)
             self._unparsed.clear()
         try:
-            return self._parse(data)
+            return self._parse(bytes(data))  # the slices of another buffer would not be bytes
         except ProtocolError:
             self._failed = True
             self._open.clear()
