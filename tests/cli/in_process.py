@@ -55,10 +55,17 @@ def _own_signal_handlers():
                 signal.signal(number, handler)
 
 
+class _Pipe(io.BytesIO):
+    """Cannot be read twice: `quorate import` checks a file before it loads it, but not a pipe."""
+
+    def seekable(self):
+        return False
+
+
 @contextlib.contextmanager
 def _streams(stdin):
     before = sys.stdin, sys.stdout, sys.stderr
-    streams = [io.TextIOWrapper(io.BytesIO(data), "utf-8") for data in (stdin, b"", b"")]
+    streams = [io.TextIOWrapper(each, "utf-8") for each in (_Pipe(stdin), _Pipe(), _Pipe())]
     sys.stdin, sys.stdout, sys.stderr = streams
     try:
         yield streams[1:]

@@ -4,6 +4,7 @@ import json
 
 import pytest
 from tests.cli.in_process import quorate
+from tests.support import running
 from tests.support.cluster import PATIENT_FOLLOWERS, QUICK_ELECTION
 from tests.support.eventually import eventually
 from tests.support.machines import Machines
@@ -173,7 +174,8 @@ def test_waiting_for_restarted_nodes(cluster):
         for machine in of:
             machine.kill()
             machine.start()
-        return cluster.run_member(*command, servers=[one]).returncode == 0
+        # As a process, which takes about as long to start as the nodes do.
+        return running.quorate("member", *command, f"--servers={one.client}").returncode == 0
 
     # On a busy machine a start may take longer than the commands wait.
     eventually(lambda: succeeds_after_restart([new], "transfer", 3), "node 3 leads")

@@ -8,6 +8,7 @@ import signal
 import socket
 import socketserver
 import subprocess
+import sys
 import tempfile
 import threading
 from pathlib import Path
@@ -15,7 +16,7 @@ from pathlib import Path
 import pytest
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
-from tests.support.running import QUORATE, Lines
+from tests.support.running import Lines
 from tests.transfer.contents import keys_of_server
 
 from quorate.protocol.replies import ErrorReply
@@ -27,6 +28,16 @@ PROGRAMS = {
     "redis": shutil.which(_BUILD / "redis/bin/redis-server"),
     "valkey": shutil.which(_BUILD / "valkey/bin/valkey-server"),
 }
+_SHORTER_WAITS = """
+from quorate.cli.main import main
+from quorate.tools.importing import switch
+switch.QUIET_S = switch.MIN_REFRESH_INTERVAL_S = 0.1
+main()
+"""
+_QUICK_QUORATE = (sys.executable, "-P", "-c", _SHORTER_WAITS)
+"""The command with a tenth of the time for which a switch waits for further writes."""
+KINDS = ["redis", pytest.param("valkey", marks=pytest.mark.soak)]
+"""For a test that the two servers pass alike."""
 
 
 class Client(Connection):
@@ -134,7 +145,7 @@ class Import:
 
     def __init__(self, source, servers, *options, env=None):
         self.process = subprocess.Popen(
-            [*QUORATE, "import", source, "--servers", ",".join(servers), *map(str, options)],
+            [*_QUICK_QUORATE, "import", source, "--servers", ",".join(servers), *map(str, options)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

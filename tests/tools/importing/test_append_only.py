@@ -69,12 +69,18 @@ def comparable(client):
 
 @pytest.mark.parametrize(
     ("kind", "preamble", "seed"),
-    [("redis", "yes", 1), ("redis", "no", 2), ("valkey", "yes", 3), ("debian", "no", 4)],
+    [
+        pytest.param("redis", "yes", 1, marks=pytest.mark.soak),
+        pytest.param("redis", "no", 2, marks=pytest.mark.soak),
+        ("valkey", "yes", 3),
+        pytest.param("debian", "no", 4, marks=pytest.mark.soak),
+    ],
 )
 def test_cluster_has_what_the_server_loads(target, tmp_path, kind, preamble, seed):
     options = (*APPEND_ONLY, "--aof-use-rdb-preamble", preamble, "--appendfilename", 'é "a".aof')
     with running_source(*options, kind=kind) as source:
-        writes = RandomWrites(source, seed, without=("STOREDIST",))
+        # Redis leaves open what ZREMRANGEBYLEX removes among members with different scores.
+        writes = RandomWrites(source, seed, without=("STOREDIST", "ZREMRANGEBYLEX"))
         source.must("FUNCTION", "LOAD", library("old"))
         writes.send(1500)
         rewrite(source)

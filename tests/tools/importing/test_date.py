@@ -2,7 +2,7 @@
 
 import pytest
 from tests.cli.in_process import quorate
-from tests.support.cluster import Cluster
+from tests.support.cluster import QUICK_ELECTION, Cluster
 from tests.support.running import error_of
 from tests.tools.importing.sources import Client, Import, shifted_clock
 
@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 def test_cluster_whose_date_is_ahead(source, tmp_path):
     source.must("SET", "session", 1, "EX", 3600)
     dump = source.save()
-    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+    with Cluster(tmp_path / "cluster", nodes=1, serve_options=QUICK_ELECTION) as cluster:
         servers = ("--servers", cluster.servers[0])
         with pytest.MonkeyPatch.context() as patch:
             for name, value in shifted_clock("+1d").items():

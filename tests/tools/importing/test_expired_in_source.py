@@ -33,6 +33,7 @@ def test_command_on_several_fields_revives_no_expired_one(target, kind):
 
 def test_key_that_a_replica_hides_arrives_when_it_is_extended(source, target):
     """The key was fetched as missing, and the `PERSIST` that was on its way then found nothing."""
+    source.must("CONFIG", "SET", "repl-ping-replica-period", 1)  # the switch waits for a ping
     # A replica that lags sees keys as one with a clock that is ahead.
     with running_source("--replicaof", "127.0.0.1", source.port, env=shifted_clock("+1h")) as ahead:
         eventually(lambda: ahead.info("master_link_status") == "up", "the replica follows")

@@ -70,7 +70,7 @@ def test_wait_counts_only_what_the_cluster_has(source, target):
         assert target.contents() == source.contents()
 
 
-def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
+def test_transaction_stays_one_step(source, target):
     with Import(source.url, target.servers) as running:
         running.await_caught_up()
         before = int(target.info("raft_commit_index"))
@@ -78,6 +78,14 @@ def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
         assert eventually(lambda: target.must("GET", "n"), "the transaction arrives") == b"3000"
         assert int(target.info("raft_commit_index")) < before + 5
         source.must("EVAL", "for n = 1, 12000 do redis.call('incr', 'n') end", 0)
+        running.switch()
+    assert target.must("GET", "n") == b"15000"
+
+
+@pytest.mark.soak
+def test_huge_commands_arrive(source, target):
+    with Import(source.url, target.servers) as running:
+        running.await_caught_up()
         source.must("SADD", "one", *range(120_000))
         source.must("SUNIONSTORE", "other", "one")
         source.must("WAIT", 1, 0)
@@ -85,7 +93,6 @@ def test_transaction_stays_one_step_and_huge_commands_arrive(source, target):
             source.must("SUNIONSTORE", "too much work", *["one"] * 30)
             source.must("SMOVE", "too much work", "small", 5)
         running.switch()
-    assert target.must("GET", "n") == b"15000"
     sizes = [target.must("SCARD", key) for key in ("one", "other", "too much work", "small")]
     assert sizes == [120_000, 120_000, 119_999, 1]
 

@@ -17,7 +17,11 @@ def cluster(tmp_path_factory):
 
 @pytest.mark.parametrize(
     ("kind", "is_diskless", "seed"),
-    [("debian", "no", 1), ("redis", "yes", 2), ("valkey", "yes", 3)],
+    [
+        pytest.param("debian", "no", 1, marks=pytest.mark.soak),
+        ("redis", "yes", 2),
+        pytest.param("valkey", "yes", 3, marks=pytest.mark.soak),
+    ],
 )
 def test_both_sides_are_equal_at_the_switch(cluster, kind, is_diskless, seed):
     options = ("--repl-diskless-sync", is_diskless, "--repl-backlog-size", "16mb")

@@ -5,13 +5,12 @@ import signal
 
 import pytest
 from tests.support.eventually import eventually
-from tests.tools.importing.sources import Client, Import, running_source
+from tests.tools.importing.sources import KINDS, Client, Import, running_source
 
 from quorate.runtime.net.local_ports import free_ports
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-KINDS = ["redis", "valkey"]
 NO_PINGS = ("--repl-ping-replica-period", 3600, "--repl-timeout", 7200)
 
 
@@ -98,7 +97,7 @@ def test_replica_has_to_hear_from_its_master(source, target):
         with Import(replica.url, target.servers) as running:
             running.await_caught_up()
             os.kill(int(source.info("process_id")), signal.SIGSTOP)
-            replica.must("CONFIG", "SET", "repl-timeout", 4)
+            replica.must("CONFIG", "SET", "repl-timeout", 2)
             running.press_enter()
             assert "cut off from its master" in running.lines.wait_for("no switch")
             replica.must("REPLICAOF", "NO", "ONE")
@@ -119,6 +118,7 @@ def test_zeros_of_a_failed_bitfield_arrive(target, kind):
         assert target.contents() == source.contents()
 
 
+@pytest.mark.soak
 def test_shard_that_is_not_the_whole(target):
     one_bus, other_bus = free_ports(2)
     with (

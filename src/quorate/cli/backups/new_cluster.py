@@ -6,7 +6,12 @@ from pathlib import Path
 import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.serve.options import ConfigError, check_cluster_id, check_own_address, read_address
+from quorate.cli.common.node_options import (
+    ConfigError,
+    check_cluster_id,
+    check_own_address,
+    read_address,
+)
 from quorate.protocol.addresses import is_loopback
 from quorate.raft.configuration import Member
 

@@ -11,6 +11,12 @@ from typing import Any
 import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.node_options import (
+    ConfigError,
+    check_cluster_id,
+    check_new_cluster,
+    parse_members,
+)
 from quorate.cli.common.parameters import (
     Directory,
     NodeNumber,
@@ -18,12 +24,6 @@ from quorate.cli.common.parameters import (
     show_help_without_command,
 )
 from quorate.cli.serve.config_file import use_config_file
-from quorate.cli.serve.options import (
-    ConfigError,
-    check_cluster_id,
-    check_new_cluster,
-    parse_members,
-)
 from quorate.protocol.addresses import Address, clean_address, is_loopback, parse_address
 from quorate.raft.configuration import Member
 from quorate.runtime.tls.certificate_authority import (

@@ -15,6 +15,7 @@ from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import advice_of_node
+from quorate.cli.common.node_options import ConfigError
 from quorate.cli.common.parameters import NodeNumber, Seconds, Size, WholeNumber
 from quorate.cli.serve.config_file import use_config_file
 from quorate.cli.serve.log_format import (
@@ -25,12 +26,7 @@ from quorate.cli.serve.log_format import (
     use_log_format,
 )
 from quorate.cli.serve.next_start import NextStartReader
-from quorate.cli.serve.options import (
-    DEFAULT_ARCHIVE_HOLD_BYTES,
-    ConfigError,
-    ServeOptions,
-    fitted_server_config,
-)
+from quorate.cli.serve.options import DEFAULT_ARCHIVE_HOLD_BYTES, ServeOptions, fitted_server_config
 from quorate.cli.serve.rejoining import run_rejoining
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.lua.self_check import LuaDiffersError

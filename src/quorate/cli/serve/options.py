@@ -4,26 +4,29 @@ Options that contradict each other are refused here, before anything is written.
 """
 
 import os
-import re
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 import msgspec
 
+from quorate.cli.common.node_options import (
+    ConfigError,
+    check_new_cluster,
+    check_own_address,
+    parse_members,
+    read_address,
+    read_addresses,
+)
 from quorate.client.connection.access import read_password
 from quorate.kv.data.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES, MemoryPlan
 from quorate.node.settings import NodeSettings
 from quorate.protocol.addresses import (
-    check_advertised_address,
-    clean_address,
     is_loopback,
     parse_address,
-    parse_resolvable_address,
-    split_addresses,
 )
-from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
+from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.files.directory_names import directory_name_problem
@@ -36,14 +39,7 @@ from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
 DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024
-_MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
-_MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
-_MAX_CLUSTER_ID_LENGTH = 64
 _DEBUG_SLEEP_US = 60_000_000
-
-
-class ConfigError(Exception):
-    """The options are wrong or contradict each other; the text says what to do."""
 
 
 class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,7 +105,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
             "--rejoin needs the cluster's id and its members: give --initialize and a --member for "
             "each, or remove --rejoin"
         )
-    join = tuple(_read_addresses(options.join, "--join"))
+    join = tuple(read_addresses(options.join, "--join"))
     client, peer = _own_addresses(options, members)
     if client == peer:
         raise ConfigError(
@@ -118,9 +114,9 @@ def server_config(options: ServeOptions) -> ServerConfig:
     if options.join:
         check_own_address(client, "--client")
         check_own_address(peer, "--peer")
-    listen_client = tuple(_read_addresses(options.listen_client, "--listen-client"))
-    listen_peer = tuple(_read_addresses(options.listen_peer, "--listen-peer"))
-    listen_http = tuple(_read_addresses(options.listen_http, "--listen-http"))
+    listen_client = tuple(read_addresses(options.listen_client, "--listen-client"))
+    listen_peer = tuple(read_addresses(options.listen_peer, "--listen-peer"))
+    listen_http = tuple(read_addresses(options.listen_http, "--listen-http"))
     _check_listens_apart(listen_client or (client,), listen_peer or (peer,))
     tls, password = _tls_settings(options), _admin_password(options)
     public = (
@@ -197,84 +193,6 @@ def _memory(options: ServeOptions) -> Memory:
     return Memory(options.memory, "--memory")
 
 
-# ---------------------------------------------------------------------- members
-
-
-def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
-    """Returns the members ordered by id; refuses ids and addresses that occur twice."""
-    members = sorted(_read_members(texts), key=lambda member: member.id)
-    repeated_id = _first_repeated(member.id for member in members)
-    if repeated_id is not None:
-        raise ConfigError(f"two members have the id {repeated_id}: give each member its own id")
-    repeated_address = _first_repeated(_addresses(members))
-    if repeated_address is not None:
-        raise ConfigError(
-            f"the address {repeated_address} occurs twice among the members: each member needs its "
-            "own client address and its own peer address"
-        )
-    return tuple(members)
-
-
-def _read_members(texts: Sequence[str]) -> Iterator[Member]:
-    """Parses the members: each text has one member, or several."""
-    before, *parts = _MEMBER_BEGINNING.split(" ".join(texts))
-    if before.strip() or (texts and not parts):
-        raise ConfigError(f"bad member {before.strip()!r}: {_MEMBER_FORM}")
-    for node, rest in zip(parts[::2], parts[1::2], strict=True):
-        text = f"{node}={rest.strip()}"
-        addresses = _read_addresses([rest], f"member {text!r}")
-        if not _is_node_id(node) or len(addresses) != 2:
-            raise ConfigError(f"bad member {text!r}: {_MEMBER_FORM}")
-        yield Member(NodeId(int(node)), *addresses)
-
-
-def _is_node_id(text: str) -> bool:
-    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(MAX_NODE_ID))
-    return is_short_number and 1 <= int(text) <= MAX_NODE_ID
-
-
-def _addresses(members: Sequence[Member]) -> Iterator[str]:
-    for member in members:
-        yield member.peer_address
-        yield member.client_address
-
-
-def _first_repeated(values: Iterator[int] | Iterator[str]) -> int | str | None:
-    seen: set[int | str] = set()
-    for value in values:
-        if value in seen:
-            return value
-        seen.add(value)
-    return None
-
-
-def check_cluster_id(cluster_id: str, where: str) -> None:
-    """Refuses text that cannot be a cluster id.
-
-    Raises:
-        ConfigError: the message names the option, which is `where`.
-    """
-    if not cluster_id.isprintable() or not 1 <= len(cluster_id) <= _MAX_CLUSTER_ID_LENGTH:
-        raise ConfigError(
-            f"bad cluster id {cluster_id!r}: {where} takes 1 to {_MAX_CLUSTER_ID_LENGTH} "
-            "printable characters"
-        )
-
-
-def check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
-    check_cluster_id(cluster_id, "--initialize")
-    if not members:
-        raise ConfigError(
-            "--initialize needs the members of the new cluster: give a --member for each"
-        )
-    for address in _addresses(members):
-        check_own_address(address, "--member")
-    if len(members) > MAX_MEMBERS:
-        raise ConfigError(
-            f"{len(members)} members are too many: a cluster has at most {MAX_MEMBERS}"
-        )
-
-
 # ---------------------------------------------------------------------- addresses
 
 
@@ -304,41 +222,6 @@ def _own_addresses(options: ServeOptions, members: tuple[Member, ...]) -> tuple[
                 f"correct one of them, or remove {name}"
             )
     return mine.client_address, mine.peer_address
-
-
-def _read_addresses(texts: Sequence[str], where: str) -> list[str]:
-    """Parses lists of addresses."""
-    try:
-        return [read_address(address, where) for text in texts for address in split_addresses(text)]
-    except ValueError as error:
-        raise ConfigError(f"{where}: {error}") from error
-
-
-def read_address(text: str, where: str) -> str:
-    """Returns an address as plain `HOST:PORT`, without the quotes or the scheme that were typed.
-
-    Raises:
-        ConfigError: it is not an address, or no host can have such a name. The message begins with
-            `where`, the option that the address comes from.
-    """
-    try:
-        address = clean_address(text)
-        parse_resolvable_address(address)
-    except ValueError as error:
-        raise ConfigError(f"{where}: {error}") from error
-    return address
-
-
-def check_own_address(text: str, where: str) -> None:
-    """Refuses an address at which the other members could not reach this node.
-
-    Raises:
-        ConfigError: the message begins with `where`, the option that the address comes from.
-    """
-    try:
-        check_advertised_address(text)
-    except ValueError as error:
-        raise ConfigError(f"{where}: {error}") from error
 
 
 def _check_listens_apart(client: Sequence[str], peer: Sequence[str]) -> None:

@@ -1,0 +1,130 @@
+"""Reads the options that name a cluster, its members, and the addresses of a node."""
+
+import re
+from collections.abc import Iterator, Sequence
+
+from quorate.protocol.addresses import (
+    check_advertised_address,
+    clean_address,
+    parse_resolvable_address,
+    split_addresses,
+)
+from quorate.raft.configuration import MAX_MEMBERS, MAX_NODE_ID, Member, NodeId
+
+_MEMBER_FORM = "write ID=PEERHOST:PORT,CLIENTHOST:PORT, for example 1=127.0.0.1:8001,127.0.0.1:7001"
+_MEMBER_BEGINNING = re.compile(r"""[\s,;"']*([^\s,;"'=]*)\s*=""")
+_MAX_CLUSTER_ID_LENGTH = 64
+
+
+class ConfigError(Exception):
+    """The options are wrong or contradict each other; the text says what to do."""
+
+
+def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
+    """Returns the members ordered by id; refuses ids and addresses that occur twice."""
+    members = sorted(_read_members(texts), key=lambda member: member.id)
+    repeated_id = _first_repeated(member.id for member in members)
+    if repeated_id is not None:
+        raise ConfigError(f"two members have the id {repeated_id}: give each member its own id")
+    repeated_address = _first_repeated(_addresses(members))
+    if repeated_address is not None:
+        raise ConfigError(
+            f"the address {repeated_address} occurs twice among the members: each member needs its "
+            "own client address and its own peer address"
+        )
+    return tuple(members)
+
+
+def _read_members(texts: Sequence[str]) -> Iterator[Member]:
+    """Parses the members: each text has one member, or several."""
+    before, *parts = _MEMBER_BEGINNING.split(" ".join(texts))
+    if before.strip() or (texts and not parts):
+        raise ConfigError(f"bad member {before.strip()!r}: {_MEMBER_FORM}")
+    for node, rest in zip(parts[::2], parts[1::2], strict=True):
+        text = f"{node}={rest.strip()}"
+        addresses = read_addresses([rest], f"member {text!r}")
+        if not _is_node_id(node) or len(addresses) != 2:
+            raise ConfigError(f"bad member {text!r}: {_MEMBER_FORM}")
+        yield Member(NodeId(int(node)), *addresses)
+
+
+def _is_node_id(text: str) -> bool:
+    is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(MAX_NODE_ID))
+    return is_short_number and 1 <= int(text) <= MAX_NODE_ID
+
+
+def _addresses(members: Sequence[Member]) -> Iterator[str]:
+    for member in members:
+        yield member.peer_address
+        yield member.client_address
+
+
+def _first_repeated(values: Iterator[int] | Iterator[str]) -> int | str | None:
+    seen: set[int | str] = set()
+    for value in values:
+        if value in seen:
+            return value
+        seen.add(value)
+    return None
+
+
+def check_cluster_id(cluster_id: str, where: str) -> None:
+    """Refuses text that cannot be a cluster id.
+
+    Raises:
+        ConfigError: the message names the option, which is `where`.
+    """
+    if not cluster_id.isprintable() or not 1 <= len(cluster_id) <= _MAX_CLUSTER_ID_LENGTH:
+        raise ConfigError(
+            f"bad cluster id {cluster_id!r}: {where} takes 1 to {_MAX_CLUSTER_ID_LENGTH} "
+            "printable characters"
+        )
+
+
+def check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
+    check_cluster_id(cluster_id, "--initialize")
+    if not members:
+        raise ConfigError(
+            "--initialize needs the members of the new cluster: give a --member for each"
+        )
+    for address in _addresses(members):
+        check_own_address(address, "--member")
+    if len(members) > MAX_MEMBERS:
+        raise ConfigError(
+            f"{len(members)} members are too many: a cluster has at most {MAX_MEMBERS}"
+        )
+
+
+def read_addresses(texts: Sequence[str], where: str) -> list[str]:
+    """Parses lists of addresses."""
+    try:
+        return [read_address(address, where) for text in texts for address in split_addresses(text)]
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
+
+
+def read_address(text: str, where: str) -> str:
+    """Returns an address as plain `HOST:PORT`, without the quotes or the scheme that were typed.
+
+    Raises:
+        ConfigError: it is not an address, or no host can have such a name. The message begins with
+            `where`, the option that the address comes from.
+    """
+    try:
+        address = clean_address(text)
+        parse_resolvable_address(address)
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
+    return address
+
+
+def check_own_address(text: str, where: str) -> None:
+    """Refuses an address at which the other members could not reach this node.
+
+    Raises:
+        ConfigError: the message begins with `where`, the option that the address comes from.
+    """
+    try:
+        check_advertised_address(text)
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from error
