@@ -6,7 +6,8 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.node.cluster import Cluster, Sent, check_promises
+from tests.node.cluster import Cluster
+from tests.node.promises import Sent, check_promises
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings

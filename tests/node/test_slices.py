@@ -16,9 +16,13 @@ TURN_US = 20_000
 MEMBERS = 6_000
 
 
-_CALLS = [("SET", "a", 1), *[("SUNIONSTORE", "copy", "set")] * 80, ("SET", "b", 1)]
-LONG_WRITE = encode("QUORATE.EXEC", 0, *[word for call in _CALLS for word in (len(call), *call)])
-"""Sets `a` at its beginning and `b` at its end, with a pause point in each command between."""
+def long_write(*command):
+    """Sets `a` at its beginning and `b` at its end, with pause points in the commands between."""
+    calls = [("SET", "a", 1), *[command] * 80, ("SET", "b", 1)]
+    return encode("QUORATE.EXEC", 0, *[word for call in calls for word in (len(call), *call)])
+
+
+LONG_WRITE = long_write("COPY", "set", "copy", "REPLACE")
 
 
 class Timer:
@@ -214,9 +218,8 @@ def with_slow_follower(cluster):
 
     def slow_turn():
         cluster.timer.is_on = True
-        packets = turn()
+        turn()
         cluster.timer.is_on = False
-        return packets
 
     slow.turn = slow_turn
     await_replies(cluster, sending(cluster.leader, LONG_WRITE))
@@ -375,7 +378,7 @@ def test_no_plain_write_runs_when_its_client_may_send_it_again():
     leader = cluster.run_until_led()
     await_replies(cluster, sending(leader, encode("SADD", "set", *range(1_000))))
     began, turn_us = cluster.now, 80_000
-    clients = [sending(leader, LONG_WRITE) for _ in range(6)]
+    clients = [sending(leader, long_write("SUNIONSTORE", "copy", "set")) for _ in range(6)]
     step_until(cluster, lambda: cluster.now >= began + 5 * SECOND, turn_us)
     *_, patient, impatient = [client for client in clients if not client.take_replies()]
     assert not is_busy(leader)

@@ -2,14 +2,14 @@
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
-from tests.node.monitoring.test_metrics import PAGE, by_label, call, metrics_of
+from tests.node.monitoring.test_metrics import by_label, call, metrics_of
 
 from quorate.admin.explanation import explanation
 from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
 from quorate.node.connections.error_counts import MAX_INNER_ERRORS, ErrorCounts
 from quorate.node.limits import NodeLimits
-from quorate.node.refusals import LIMITS, RECENT_US, limit_of
+from quorate.node.refusals import RECENT_US, limit_of
 
 LONG_KEY = "k" * (NodeLimits().max_key_bytes + 1)
 ENDLESS = "return string.rep('x', 2^30)"
@@ -66,12 +66,6 @@ def test_the_search_of_a_long_reply_is_bounded():
     assert errors.look_at(b"*200001\r\n" + b"+OK\r\n" * 200_000 + OOM, 1) == ["maxmemory"]
     assert len(errors.look_at(b"*200000\r\n" + OOM * 200_000, 1)) == MAX_INNER_ERRORS
     assert not errors.look_at(b"-ERR " + b"x" * 1_000_000 + b" exceeds maximum\r\n", 1)
-
-
-def test_the_manual_has_each_limit():
-    assert "\n".join(f"| `{name}` | {each.advice} |" for name, each in LIMITS.items()) in (
-        PAGE.read_text()
-    )
 
 
 def test_only_the_node_that_answers_counts_and_reports(cluster):

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.node.cluster import Cluster, Sent, check_promises
+from tests.node.cluster import Cluster
+from tests.node.promises import Sent, check_promises
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings

@@ -15,7 +15,7 @@ import hiredis
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.node.cluster import Sent, check_promises
+from tests.node.promises import Sent, check_promises
 
 from quorate.codec.batch import (
     OpenSession,
