@@ -203,7 +203,6 @@ class Gateway:
         connection = self._connections.get(connection_id)
         if connection is not None and connection.final_reply is None:
             connection.final_reply = b""
-            self._waits.input_ended(connection)
             connection.activate()
 
     def client_unsent(self, connection_id: int, size: int, now: int) -> None:

@@ -4,9 +4,10 @@ from contextlib import closing
 
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import SECOND, START_MS, encode
+from tests.node.cluster import SECOND, START_MS, Cluster, encode
 
 from quorate.node.connections.connection import MAX_PUSH_BYTES
+from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.monitors import MAX_MONITORS
 
 
@@ -121,6 +122,30 @@ def test_monitor_that_does_not_read_is_ended_and_others_are_not(cluster, client,
     assert stuck.is_closed
     assert client.take_replies() == [0] * count
     assert len(monitor.take_replies()) == len(slow.take_replies()) == count
+
+
+def test_monitor_may_fall_behind_by_more_than_the_memory_for_replies():
+    cluster = Cluster(1, limits=NodeLimits(node_output_bytes=5_000))
+    node = cluster.run_until_led()
+    client, monitor = node.connect(), node.connect()
+    monitor.send("MONITOR")
+    cluster.settle()
+    monitor.stop_reading()
+    for _ in range(10):
+        client.send("EXISTS", b"k" * 1000)
+        cluster.settle()
+    monitor.go_on_reading()
+    cluster.settle()
+    assert len(monitor.take_replies()) == 1 + 10
+
+
+def test_muted_monitor_gets_no_line_not_even_one_that_has_waited(cluster, call, monitor):
+    monitor.send_raw(b"ECHO early\r\nCLIENT REPLY OFF\r\n")
+    cluster.settle()
+    call("ECHO", "muted")
+    assert monitor.take_replies() == [b"early"]
+    ok, *lines = call("CLIENT", "REPLY", "ON", by=monitor)
+    assert (ok, calls_in(lines)) == (b"OK", [b'"CLIENT" "REPLY" "ON"'])
 
 
 @pytest.mark.parametrize("change", ["SETUSER u -monitor", "SETUSER u -@dangerous", "DELUSER u"])

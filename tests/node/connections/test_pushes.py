@@ -6,14 +6,12 @@ from quorate.node.connections.requests import Write
 from quorate.node.limits import NodeLimits
 
 MIB = 1024 * 1024
-LIMITS = NodeLimits(node_output_bytes=2 * MAX_PUSH_BYTES)
+LIMITS = NodeLimits()
 MESSAGE = bytes(MIB)
 
 
-def connect(memory, *, is_writable=True):
-    connection = Connection(1, LIMITS, memory, Answers(), {})
-    connection.is_writable = is_writable
-    return connection
+def connect(memory):
+    return Connection(1, LIMITS, memory, Answers(), {})
 
 
 def test_push_overtakes_no_reply():
@@ -44,13 +42,12 @@ def test_pushes_take_the_memory_of_replies_only_when_they_are_sent():
     connection = connect(memory)
     for _ in range(3):
         connection.push(MESSAGE)
-    assert memory.push_bytes > 3 * MIB
     assert memory.room_for_replies == LIMITS.node_output_bytes
     assert connection.take_output() == MESSAGE
     assert memory.room_for_replies == LIMITS.node_output_bytes - MIB
     connection.drop()
     memory.begin_turn()
-    assert (memory.push_bytes, memory.room_for_replies) == (0, LIMITS.node_output_bytes)
+    assert memory.room_for_replies == LIMITS.node_output_bytes
 
 
 def test_nothing_follows_a_push_that_found_no_room():
@@ -59,15 +56,4 @@ def test_nothing_follows_a_push_that_found_no_room():
     for _ in range(MAX_PUSH_BYTES // MIB + 2):
         connection.push(MESSAGE)
     assert connection.has_lost_push
-    assert (connection.take_output(), memory.push_bytes) == (b"", 0)
-
-
-def test_limit_of_the_node_ends_only_a_client_that_does_not_read():
-    memory = ClientMemory(LIMITS)
-    stalled = [connect(memory, is_writable=False) for _ in range(LIMITS.node_output_bytes // MIB)]
-    for connection in stalled:
-        connection.push(MESSAGE)
-    reading = connect(memory)
-    for connection in (reading, stalled[0]):
-        connection.push(MESSAGE)
-    assert (reading.has_lost_push, stalled[0].has_lost_push) == (False, True)
+    assert connection.take_output() == b""

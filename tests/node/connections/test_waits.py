@@ -62,14 +62,7 @@ def test_neither_another_reason_nor_an_earlier_deadline_ends_a_wait(node):
     assert node.ended == [(2, 5)]
 
 
-@pytest.mark.parametrize("reason", WaitReason)
-def test_only_a_penalty_ends_with_the_input(node, reason):
-    node.waits.input_ended(node.begin(node.connect(1), reason, 50))
-    node.waits.end_due(1)
-    assert bool(node.ended) == (reason is WaitReason.PENALTY)
-
-
-def test_client_that_sends_no_more_has_no_penalty_to_wait_for():
+def test_end_of_input_neither_shortens_a_penalty_nor_loses_a_request():
     cluster = Cluster(1, admin_password=b"secret")
     client = cluster.run_until_led().connect()
     cluster.run(SECOND)
@@ -79,6 +72,8 @@ def test_client_that_sends_no_more_has_no_penalty_to_wait_for():
     assert len(client.take_replies()) == count - 1
     client.finish()
     cluster.settle()
+    assert not client.take_replies()
+    cluster.run(SECOND)
     assert len(client.take_replies()) == 1
     assert client.is_closed
 

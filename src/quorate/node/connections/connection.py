@@ -529,20 +529,18 @@ class Connection:
 
         Pushes keep their order and overtake no reply. They leave the queue only as fast as the
         client reads. If there is no room for one, the connection ends, so no client sees a gap.
+        Like replies, they are dropped while `CLIENT REPLY` has muted the connection.
         """
         if self.closing or self.has_lost_push:
             return
         self.activate()
-        if self._push_bytes > MAX_PUSH_BYTES or (
-            not self.is_writable and self._memory.is_full_of_pushes
-        ):
-            self.drop_pushes()
-            self.has_lost_push = True
-            return
         if self._pushes is None:
             self._pushes = deque()
         self._pushes.append(message)
-        self._count_pushes(_PUSH_OVERHEAD_BYTES + len(message))
+        self._push_bytes += _PUSH_OVERHEAD_BYTES + len(message)
+        if self._push_bytes > MAX_PUSH_BYTES:
+            self.drop_pushes()
+            self.has_lost_push = True
 
     @property
     def can_push(self) -> bool:
@@ -551,22 +549,21 @@ class Connection:
 
     def drop_pushes(self) -> None:
         """Drops the pushes that wait."""
-        self._count_pushes(-self._push_bytes)
+        self._push_bytes = 0
         self._pushes = None
 
     def _collect_pushes(self) -> None:
+        if self.state.muted_requests:
+            self.drop_pushes()
+            return
         pushes, size = self._pushes, 0
         while pushes and size < _PUSH_BYTES_AT_A_TIME:
             message = pushes.popleft()
             self._output.append(message)
-            self._count_pushes(-_PUSH_OVERHEAD_BYTES - len(message))
+            self._push_bytes -= _PUSH_OVERHEAD_BYTES + len(message)
             size += len(message)
         self._add_reply(size)
         self._unblock(size)
-
-    def _count_pushes(self, change: int) -> None:
-        self._push_bytes += change
-        self._memory.push_bytes += change
 
     # ------------------------------------------------------------------ the end
 

@@ -6,8 +6,8 @@ thousands of connections, each kind needs a limit for all of them too. When such
 clients that take up a part of that memory get nothing more until there is room. A client that makes
 no progress meanwhile is evicted. A slow client that makes progress is not.
 
-There is also one limit on unanswered requests, most of which do not wait for a client, and one on
-pushes that wait for their connections.
+There is also one limit on unanswered requests, most of which do not wait for a client. Pushes count
+as replies once they leave the bounded queue of their connection.
 """
 
 from collections import OrderedDict
@@ -37,14 +37,12 @@ class ClientMemory:
         pending_bytes: of all unanswered requests. Callers change this and the next directly,
             because they change with every request.
         new_reply_bytes: of replies that went to their sockets at once in this turn.
-        push_bytes: of pushes that wait in their connections, which change it.
     """
 
     def __init__(self, limits: NodeLimits) -> None:
         self._limits = limits
         self.pending_bytes = 0
         self.new_reply_bytes = 0
-        self.push_bytes = 0
         self._reply_bytes = 0
         self._blocked_bytes = 0
         self._handed_out = 0
@@ -133,16 +131,6 @@ class ClientMemory:
             self._unsent.move_to_end(connection)
         if connection == self._preferred:
             self._preferred_progress_at = now
-
-    # ------------------------------------------------------------------ pushes
-
-    @property
-    def is_full_of_pushes(self) -> bool:
-        """Whether clients that do not read should get no more pushes.
-
-        Waiting pushes have as much memory as replies, but apart from them, so they delay no reply.
-        """
-        return self.push_bytes >= self._limits.node_output_bytes
 
     # ------------------------------------------------------------------ requests
 

@@ -1,8 +1,11 @@
 """The one way in which a connection waits before the node looks at its next request.
 
-A wait ends at its deadline, when `WaitList.wake` reports what it was for, or when the client
-disconnects. It holds up only the requests in `Connection.unread`. Earlier requests have their reply
-slots and go on: in the backlog until they begin, and then under a timeout of their own.
+A wait ends at its deadline, when `WaitList.wake` reports the awaited event, or when the client
+disconnects. The end of the client's input and a shutdown do not shorten it: every request that was
+read is still answered.
+
+A wait holds up only the requests in `Connection.unread`. Earlier requests have their reply slots
+and continue: in the backlog until they begin, and then under a timeout of their own.
 """
 
 from collections.abc import Callable
@@ -30,7 +33,7 @@ class Wait:
     """One wait of one connection.
 
     Attributes:
-        reason: decides how the connection resumes, and what the end of its input does.
+        reason: decides how the connection resumes.
         deadline: when it ends at the latest; None if it has no timeout of its own.
         on_end: called once with the present time, however the wait ends.
         number: given by the `WaitList`.
@@ -56,11 +59,3 @@ class Wait:
         That request may then wait again. Otherwise the connection resumes with the next one.
         """
         return self.reason is not WaitReason.REPLY and self.reason is not WaitReason.PENALTY
-
-    @property
-    def ends_with_input(self) -> bool:
-        """Whether it ends when the client's input does, as at the shutdown of the node.
-
-        A stopping node waits for all other waits, since it answers each request that it has read.
-        """
-        return self.reason is WaitReason.PENALTY

@@ -49,12 +49,6 @@ class WaitList:
         if wait is not None and wait.reason is reason:
             heapq.heappush(self._deadlines, (_AT_ONCE, wait.number))
 
-    def input_ended(self, connection: Connection) -> None:
-        """Wakes a connection that gets no more input, if its wait ends with that."""
-        wait = connection.wait
-        if wait is not None and wait.ends_with_input:
-            self.wake(connection, wait.reason)
-
     def deadline(self) -> int | None:
         """Returns when to call `end_due`."""
         return self._deadlines[0][0] if self._deadlines else None

@@ -60,8 +60,7 @@ class Monitors:
             return
         line = _line(client, arguments, date_us)
         for monitor in self._monitors.values():
-            if not monitor.state.muted_requests:
-                monitor.push(line)
+            monitor.push(line)
 
     def forbidden(self, may_monitor: Callable[[Connection], bool]) -> list[int]:
         """Returns the ids of the monitors that have lost the permission."""
