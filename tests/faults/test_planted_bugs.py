@@ -33,7 +33,30 @@ QUICK = {
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",
 }
-"""These run in `make test`, at least one for each check; `make soak` runs the others."""
+"""These run in `make test`."""
+LONG = {
+    "simulation/all_servers_needed",
+    "simulation/ordered_session_ignores_gaps",
+    "simulation/overwritten_write_acknowledged",
+    "simulation/pieces_of_snapshots_mixed",
+    "simulation/log_dropped_before_snapshot_synced",
+    "simulation/older_snapshot_installed",
+    "churn/two_changes_at_once",
+    "churn/removed_servers_cause_elections",
+    "churn/late_order_executed",
+    "churn/snapshot_lacks_members",
+    "collections/pop_leaves_an_element",
+    "scripts/script_is_not_undone",
+    "upgrade/times_to_live_start_anew_at_elections",
+    "upgrade/time_stands_still_in_elections",
+}
+"""These run in `make test-long`: other checks find them. `make soak` runs the rest."""
+
+
+def marks_of(name):
+    if name in QUICK:
+        return ()
+    return pytest.mark.long if name in LONG else pytest.mark.soak
 
 
 @cache
@@ -42,10 +65,7 @@ def check_passes(run, seed):
     run(seed)
 
 
-@pytest.mark.parametrize(
-    "bug_id",
-    [pytest.param(name, marks=() if name in QUICK else pytest.mark.soak) for name in BUGS],
-)
+@pytest.mark.parametrize("bug_id", [pytest.param(name, marks=marks_of(name)) for name in BUGS])
 def test_planted_bug_is_found(bug_id):
     bug = BUGS[bug_id]
     failure = bug.failure_on(bug.seed)

@@ -195,7 +195,7 @@ def test_one_partition_has_three_parts():
     assert [result.operations for result in outcome.results] == [2, 3, 3]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_later_editions_read_random_keys():
     scenario = find("TestPersistPartitionUnreliableLinearizable3A", "clerk")
     early, late = run(scenario), run(scenario, edition=Edition.Y2021)

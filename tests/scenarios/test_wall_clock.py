@@ -79,7 +79,7 @@ def logged_year(machine):
     return int(machine.log.splitlines()[-1][:4])
 
 
-@pytest.mark.soak  # in CI, test_clocks.py shows that no module reads this clock
+@pytest.mark.soak  # in CI, test_clocks.py lists the modules that read this clock
 def test_wall_clock_jump_expires_nothing(cluster, machines):
     session = Session(cluster[0])
     assert session.append(cluster[0], 1, "x") == 1
