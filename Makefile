@@ -19,7 +19,14 @@ COMPILED := src/quorate/compiled.json
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
-test test-long soak coverage fuzz: export QUORATE_COMPILE ?= 0
+test soak coverage fuzz: export QUORATE_COMPILE ?= 0
+
+# Real processes run after the rest: beside a simulation on every core, their election timeouts
+# would measure the machine. They run four at a time, because most of their time is waiting.
+IN_PROCESS := $(RUN) pytest -n logical --dist worksteal
+WITH_PROCESSES := $(RUN) pytest -n 4 --dist loadgroup
+QUICK := not long and not machines and not soak
+LONG := long and not machines and not soak
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -32,30 +39,27 @@ demo: $(INSTALLED)  ## three real servers, killed and restarted under load, in h
 
 compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler and the headers of Python
 
-test: $(INSTALLED)  ## all quick tests, in two stages
-	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak"
-	$(RUN) pytest -n 3 --dist loadgroup -m "processes and not machines and not long and not soak"
+test: $(INSTALLED)  ## the quick tests: first within one process, then with real servers
+	$(IN_PROCESS) -m "$(QUICK) and not processes"
+	$(WITH_PROCESSES) -m "$(QUICK) and processes"
 
-test-compiled: $(COMPILED)  ## quick tests of the compiled core, and that it does what its source does
-	$(RUN) pytest -n logical --dist worksteal -m "not processes and not machines and not long and not soak" \
-	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node \
-	    tests/runtime tests/server tests/house/test_compilation.py
-	$(RUN) pytest -n 3 --dist loadgroup -m "processes and not machines and not long and not soak" \
-	    tests/kv tests/node tests/runtime tests/server tests/client tests/integration
+test-compiled: $(COMPILED)  ## the quick tests of compiled modules, and that they do what their source does
+	$(IN_PROCESS) -m "$(QUICK) and not processes" tests/house/test_compilation.py \
+	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server
 
-test-long: $(INSTALLED)  ## the tests that take more than some seconds each, in two stages
-	$(RUN) pytest -n logical --dist worksteal -m "long and not processes and not machines and not soak"
-	$(RUN) pytest -n 2 --dist loadgroup -m "long and processes and not machines and not soak"
+test-long: $(INSTALLED)  ## the tests that take seconds each; their servers are compiled after `make compile`
+	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
+	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted"
 
 machines: $(INSTALLED)  ## tests between machines in network name spaces of their own (Linux)
-	$(RUN) pytest -n 2 -m "machines and not soak"
+	$(RUN) pytest -n 4 --dist worksteal -m "machines and not soak"
 
 test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical tests/codec tests/wire tests/cli/cluster/test_cert.py \
-	    tests/cli/serve/test_options.py tests/cli/test_main.py tests/cli/cluster/test_status.py \
-	    tests/cli/test_operations.py tests/storage/test_store.py tests/client/test_clerk_shells.py
-	$(LOWEST_VENV)/bin/python -m pytest -m "not long and not soak" tests/client/test_quorate_redis.py
-	$(LOWEST_VENV)/bin/python -m pytest tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
+	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" \
+	    tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
+	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
+	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py \
+	    tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
 
 ioredis:  ## install this client into build/, so that its tests are not skipped; needs npm
 	npm install --prefix build/node --ignore-scripts --no-audit --no-fund --loglevel error ioredis@5.6.1
@@ -104,10 +108,6 @@ clean:  ## forget .venv and everything else that was generated
 	find src -name '*.so' -delete
 	find src tests benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# Real processes run after the rest: beside a simulation on every core, their 500 ms election
-# time-outs would measure the machine. Three at a time, for most of them wait; two of the long ones,
-# for they do more. The docs tools stay out of .venv: tests don't need them.
-
 $(INSTALLED): pyproject.toml constraints.txt scripts/bootstrap
 	@PYTHON="$(PYTHON)" scripts/bootstrap
 	@touch $@
@@ -120,6 +120,7 @@ $(COMPILED): $(INSTALLED) setup.py $(shell find src/quorate -name '*.py')
 
 .PRECIOUS: $(COMPILED)
 
+# The tools for the manual stay out of .venv: tests do not need them.
 $(DOCS_INSTALLED): $(INSTALLED) constraints-docs.txt
 	$(RUN) venv --clear $(DOCS_VENV)
 	$(DOCS_VENV)/bin/python -m pip install --quiet --constraint constraints-docs.txt mkdocs-material

@@ -98,6 +98,7 @@ nav:
       - Performance: reference/performance.md
   - Internals:
       - Architecture: internals/architecture.md
+      - Snapshots, comparison and archive: internals/background.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md

@@ -45,7 +45,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.get_closest_marker("processes"):
             is_load = item.get_closest_marker("load") is not None
-            item.add_marker(pytest.mark.xdist_group("load" if is_load else item.path.stem))
+            file_name = f"{item.path.parent.name}.{item.path.stem}"
+            item.add_marker(pytest.mark.xdist_group("load" if is_load else file_name))
     limit_real_time(items)
 
 
