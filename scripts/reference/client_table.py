@@ -10,7 +10,7 @@ from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.commands.sessions import fits_batch
 
 HEADER = '''\
-"""The names of the commands by kind, for clients and scripts, which cannot load all definitions.
+"""The names of the commands by kind, for clients, which do not load the definitions.
 
 A command that is neither a read nor a node command counts as a write.
 `make reference` writes this from the definitions of the commands.
@@ -44,7 +44,4 @@ def pages() -> dict[Path, str]:
     ]
     scripting = [name for name, command in COMMANDS.items() if command.is_scripting]
     parts.append(constant("SCRIPTING", scripting, "They use Lua, to read or to write."))
-    barred = [name for name, command in COMMANDS.items() if "noscript" in command.flags]
-    meaning = "They have the flag `noscript`. The error that a script gets depends on this."
-    parts.append(constant("NO_SCRIPT", barred, meaning))
     return {ROOT / "src/quorate/protocol/command_kinds.py": HEADER + "".join(parts)}

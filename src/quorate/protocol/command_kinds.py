@@ -1,4 +1,4 @@
-"""The names of the commands by kind, for clients and scripts, which cannot load all definitions.
+"""The names of the commands by kind, for clients, which do not load the definitions.
 
 A command that is neither a read nor a node command counts as a write.
 `make reference` writes this from the definitions of the commands.
@@ -42,13 +42,3 @@ SCRIPTING = frozenset(
     """.split()
 )
 """They use Lua, to read or to write."""
-
-NO_SCRIPT = frozenset(
-    b"""
-    ACL AUTH BGSAVE CLIENT CONFIG DEBUG DISCARD EVAL EVALSHA EVALSHA_RO EVAL_RO EXEC FCALL FCALL_RO
-    FUNCTION HELLO LATENCY MONITOR MULTI QUIT QUORATE.ACKNOWLEDGE QUORATE.ASK QUORATE.BACKUP
-    QUORATE.COMPARE QUORATE.DATE QUORATE.LEVEL QUORATE.MEMBER QUORATE.SNAPSHOT RESET ROLE SCRIPT
-    UNWATCH WAIT WATCH
-    """.split()
-)
-"""They have the flag `noscript`. The error that a script gets depends on this."""

@@ -61,8 +61,6 @@ class Since:
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7
     """A snapshot holds a long string in parts."""
-    NOSCRIPT_FLAG: Final = 7
-    """The flag `noscript`, not a list of names, decides what is "not allowed from script"."""
     DATE_CORRECTION: Final = 7
     """An operator can correct the cluster's Unix time."""
     COMPARISON: Final = 7

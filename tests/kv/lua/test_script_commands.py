@@ -7,8 +7,7 @@ from tests.kv.redis_server import needs_redis
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data.script_store import MAX_EVALUATED_SCRIPTS, MAX_FUNCTIONS, sha_of
-from quorate.kv.old_levels.scripts import FORBIDDEN
-from quorate.protocol.command_kinds import NO_SCRIPT
+from quorate.node.commands.catalogue import COMMANDS
 from quorate.protocol.replies import NULL_ARRAY, OK
 
 ENDLESS = "redis.call('INCR', 'n') while true do end"
@@ -137,21 +136,20 @@ def test_script_makes_no_key_that_clients_cannot_name():
     assert "key exceeds" in reply.text
 
 
-BARRED_FROM_LEVEL_7 = (
-    "LATENCY MONITOR QUORATE.ACKNOWLEDGE QUORATE.ASK QUORATE.BACKUP QUORATE.COMPARE QUORATE.DATE "
-    "QUORATE.LEVEL QUORATE.MEMBER QUORATE.SNAPSHOT"
+NOT_ALLOWED = (
+    "ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVALSHA EVALSHA_RO EVAL_RO EXEC "
+    "FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
+    "WATCH"
 )
 
 
-@pytest.mark.parametrize(
-    ("level", "only_here"), [(6, "COMMAND INFO LASTSAVE ONCE"), (7, BARRED_FROM_LEVEL_7)]
-)
-def test_commands_that_are_not_allowed_belong_to_a_level(level, only_here):
-    """The flag `noscript` on a further command changes the reply to an entry, and so the level."""
+@pytest.mark.parametrize("level", [6, 7])
+def test_no_node_command_changes_the_error_that_a_script_gets(level):
+    """A script can store the error, so it must not follow from the commands of a release."""
     server = Server(level)
     refused = {
         name
-        for name in NO_SCRIPT | FORBIDDEN
-        if "not allowed" in server.write("EVAL", "redis.call(ARGV[1])", 0, name).text
+        for name in COMMANDS
+        if "not allowed" in str(server.write("EVAL", "return redis.pcall(ARGV[1])", 0, name))
     }
-    assert refused == {*only_here.encode().split(), *(NO_SCRIPT & FORBIDDEN)}
+    assert refused == {*NOT_ALLOWED.encode().split()}

@@ -22,6 +22,6 @@ def select(_: Context, __: int) -> Reply:
     return OK
 
 
-@CONSTANTS.command("UNWATCH", "noscript fast", "")
+@CONSTANTS.command("UNWATCH", "fast", "")
 def unwatch(_: Context) -> Reply:
     return OK

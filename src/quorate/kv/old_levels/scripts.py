@@ -1,7 +1,5 @@
 """Scripts at level 6: each has a fixed budget of its own, and pays by `script_prices`."""
 
-from typing import Final
-
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, Host
 from quorate.kv.old_levels.script_prices import factor_of, steps_of, steps_of_growth
@@ -10,13 +8,6 @@ from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
-
-FORBIDDEN: Final = frozenset(
-    b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
-    b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
-    b"WATCH".split()
-)
-"""A script gets "not allowed" for these, and "unknown" for other commands that it cannot call."""
 
 
 class ScriptBudget:

@@ -9,12 +9,11 @@ from quorate.kv.data.events import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import LimitError
-from quorate.kv.old_levels.scripts import FORBIDDEN, ScriptBudget, check_steps_left
+from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import too_much_work
-from quorate.protocol.command_kinds import NO_SCRIPT
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
@@ -45,10 +44,20 @@ def time(context: Context) -> Reply:
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
+_FORBIDDEN: Final = frozenset(
+    b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
+    b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
+    b"WATCH".split()
+)
+"""A script gets "not allowed" for these, and "unknown" for other commands that it cannot call.
+
+The script can store that error, so a further name needs a new level. That is why the list does not
+follow from the flag `noscript`: a new node command must not change what an entry does.
+"""
 _CALLABLE: Final = {
     name: command
     for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
-    if "noscript" not in command.flags
+    if name not in _FORBIDDEN
 }
 
 
@@ -154,7 +163,7 @@ class ScriptHost:
         """Whether the user has the permissions for a call; None if there is no such command."""
         command = self._find(arguments)
         if command is None:
-            return False if self._is_forbidden(arguments[0]) else None
+            return False if arguments[0] in _FORBIDDEN else None
         try:
             self._check_permission(command, arguments)
         except CommandError:
@@ -171,9 +180,6 @@ class ScriptHost:
         command = _CALLABLE.get(arguments[0])
         return command if command is not None and command.level <= self._context.level else None
 
-    def _is_forbidden(self, name: bytes) -> bool:
-        return name in (NO_SCRIPT if self._context.level >= Since.NOSCRIPT_FLAG else FORBIDDEN)
-
     def _check_permission(self, command: Command, arguments: list[bytes]) -> None:
         check = self._context.check_permission
         if check is not None:
@@ -187,7 +193,7 @@ class ScriptHost:
         """Returns the command of a call, after the checks of Redis in their order."""
         command = self._find(arguments)
         if command is None:
-            if self._is_forbidden(arguments[0]):
+            if arguments[0] in _FORBIDDEN:
                 raise CommandError("This Redis command is not allowed from script")
             raise CommandError("Unknown Redis command called from script")
         try:
