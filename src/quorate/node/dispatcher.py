@@ -13,7 +13,7 @@ from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.long_requests import LongRequest
+from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.reply_estimates import estimated_bytes
 from quorate.node.connections.request_sizes import MANY_ARGUMENTS, pending_bytes
@@ -148,7 +148,7 @@ class Dispatcher:
         request = self._long_requests.get(connection.id)
         if request is None:
             job = partial(self._read_request, connection, arguments, now)
-            request = LongRequest(job, len(arguments), self._replica.jobs.timer)
+            request = RequestJob(job, len(arguments), self._replica.jobs.timer)
             self._long_requests[connection.id] = request
         begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:

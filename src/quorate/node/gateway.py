@@ -52,13 +52,12 @@ class Gateway:
     Args:
         replica: executes requests.
         own_session: carries the writes of plain connections.
-        node: its other parts, for the commands.
-        limits: of this node.
+        node: the other parts of the node, which commands use.
         timer: decides where slices end.
 
     Attributes:
-        meter: of the node.
-        shedding: of the clients, while the node cannot serve.
+        meter: measures the node's commands.
+        shedding: moves clients to other nodes while this one cannot serve.
     """
 
     def __init__(
@@ -78,7 +77,7 @@ class Gateway:
         self._parser = Parser(COMMAND_TABLE, limits)
         self._memory = ClientMemory(limits)
         self._connections: dict[int, Connection] = {}
-        self._active: dict[int, Connection] = {}  # for which something can be done now
+        self._active: dict[int, Connection] = {}  # those that can make progress now
         self._connection_ids = count(1)
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
@@ -125,11 +124,11 @@ class Gateway:
     def open_connection(self, addresses: tuple[str, str] = ("", ""), now: int = 0) -> int:
         """Adds a client; returns the id of its connection.
 
-        Above the limit on connections the client gets an error, and its connection ends, unless it
-        can take the place of one that has not logged in.
+        At the limit on connections, the client replaces the oldest unauthenticated one. If there is
+        none, it gets an error and its connection ends.
 
         Args:
-            addresses: of the client, and the one that it has connected to.
+            addresses: the client's address, and the local address that it connected to.
             now: the present time.
         """
         self._statistics.connections += 1
@@ -159,7 +158,7 @@ class Gateway:
 
     @property
     def level(self) -> int:
-        """The level of the cluster, by which requests are parsed."""
+        """The cluster's feature level, which decides how requests are parsed."""
         return self._parser.level
 
     @level.setter
@@ -172,7 +171,7 @@ class Gateway:
                 connection.state.is_trusted = False
 
     def fit_limits(self, level: int) -> None:
-        """Takes the limits of the cluster's known level. `self.level` is a guess at the start."""
+        """Applies the limits of a known feature level. At startup, `self.level` is only a guess."""
         if self._limits.fitted is not None and level >= Since.FITTED_MEMORY:
             self._limits = self._limits.at_level(level)
             self._memory.set_limits(self._limits)
@@ -209,7 +208,7 @@ class Gateway:
         """Reports how many bytes of replies the client's socket has not taken.
 
         Call it when the socket takes only a part of what `take_ready` returned, when it has taken
-        everything, and now and then in between.
+        everything, and periodically in between.
         """
         connection = self._connections.get(connection_id)
         if connection is not None:
@@ -223,10 +222,10 @@ class Gateway:
         self._memory.note_progress(connection_id, now)
 
     def take_parser(self, connection_id: int) -> RequestParser | None:
-        """Does as `finish_connection`, and leaves the client's further bytes to the caller.
+        """Calls `finish_connection`, and leaves the client's remaining input to the caller.
 
         Returns:
-            The parser that has got the earlier ones; None if the connection has ended.
+            The parser that has read the input so far; None if the connection has ended.
         """
         connection = self._connections.get(connection_id)
         if connection is None:
@@ -240,7 +239,7 @@ class Gateway:
         self._dispatcher.retry_notice.restarted(now)
 
     def leave(self) -> None:
-        """Gives no request more time from now on, because the node is about to end."""
+        """Stops extending the deadlines of requests, because the node is shutting down."""
         self._pending.leave()
 
     @property
@@ -249,10 +248,10 @@ class Gateway:
         return self._timeouts.waiting_since
 
     def withhold_data(self, refusal: bytes, now: int) -> None:
-        """Lets no client get anything more that comes from the state; `advance` needs the refusal.
+        """Stops sending data from the state to clients. Pass the refusal to `advance` too.
 
-        Requests that wait get the refusal, or `UNKNOWN` if they were submitted. A reply that exists
-        cannot be taken back, so its connection ends.
+        Waiting requests get the refusal, or `UNKNOWN` if they were submitted. A reply that is
+        already computed cannot be withdrawn, so its connection is closed.
         """
         is_reporting = self._reporter.is_paused  # some of its replies exist already
         self._dispatcher.killed += [
@@ -268,7 +267,7 @@ class Gateway:
 
     @property
     def is_idle(self) -> bool:
-        """Whether every request is answered and every answer was given out."""
+        """Whether every request is answered and every reply was passed to the driver."""
         if self._active or self._reporter.is_paused or self._pending.unanswered:
             return False
         if self._reads.needs_state or self._reads.wanting_room:
@@ -311,7 +310,7 @@ class Gateway:
         connection.unread.extend(requests)
         self._dispatcher.read_requests(connection, now)
         if not requests and connection.wait is None and self.is_unauthenticated(connection_id):
-            self._authorizer.count_refusal(connection, now)  # such as empty lines without end
+            self._authorizer.count_refusal(connection, now)  # such as an endless run of empty lines
         if connection.unread or connection.has_output or connection.closing:
             connection.activate()
         return self._is_congested(connection)
@@ -334,7 +333,7 @@ class Gateway:
     # ------------------------------------------------------------------ the driver's turn
 
     def begin_turn(self) -> None:
-        """Notes that all replies given out are sent, except those reported by `client_unsent`."""
+        """Notes that the driver has sent all replies, except those reported by `client_unsent`."""
         self._memory.begin_turn()
         self._node.begin_turn()
         self._reads.begin_turn()
@@ -363,11 +362,11 @@ class Gateway:
             self.take_report(self._reports.popleft(), self._reported_at)
 
     def stop(self) -> None:
-        """Ends the paused work, because the node has ended."""
+        """Cancels the paused work, because the node has stopped."""
         self._reporter.cancel()
 
     def take_report(self, report: Report, now: int) -> None:
-        """Handles what became of an operation or a read."""
+        """Handles the outcome of an operation or a read."""
         if report.ticket in self._user_reads.waiting:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
@@ -375,7 +374,7 @@ class Gateway:
             self._pending.take_report(report, now)
 
     def work_measured(self, event: WorkMeasured) -> None:
-        """Learns how long such a write takes."""
+        """Updates the estimated cost of a write that may be slow."""
         self._pending.slow_writes.add_run(event.cost_key, event.steps)
 
     def relay_answered(self, ticket: int, reply: Reply) -> None:
@@ -402,9 +401,9 @@ class Gateway:
             ready: gets the work for the driver.
             now: the present time.
             can_submit: whether there is a leader for operations.
-            refusal: see `Timeouts.expire`.
-            finishes_begun: see `Timeouts.expire`.
-            is_hopeless: see `Timeouts.expire`.
+            refusal: the reply to all requests while this node cannot serve them.
+            finishes_begun: whether submitted requests wait for their outcome despite the refusal.
+            is_hopeless: whether all requests time out at once.
 
         Returns:
             Whether the replica got new reads.

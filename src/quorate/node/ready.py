@@ -14,10 +14,10 @@ class GatewayReady(msgspec.Struct):
     """What the driver has to do for clients; each list is in order.
 
     Attributes:
-        replies: to send, with pushes among them: (connection id, bytes).
+        replies: the replies and pushes to send, as (connection id, bytes).
         closing: connections to close when their replies are sent.
-        broken: connections to close when their replies are sent, although the client may still be
-            sending, because it has broken the protocol.
+        broken: connections to close after a protocol error, when their replies are sent. The
+            client may still be sending.
         evicted: connections to close at once. The node has forgotten them.
         killed: connections to close at once for another reason, such as `CLIENT KILL`.
         relays: commands to pass on to other members: (ticket, client address, command). Each
@@ -25,8 +25,8 @@ class GatewayReady(msgspec.Struct):
         backup_jobs: work on the files of a backup. Each needs `backup_job_done`.
         sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
         audit: lines for the node's log.
-        users: to save for the next start, if they have changed.
-        answered: for `Meter.replies_sent`, if there are any and the driver measures.
+        users: the users to save for the next start, if they have changed.
+        answered: the answered requests, for `Meter.replies_sent`; None if there are none.
     """
 
     replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
@@ -45,7 +45,7 @@ class GatewayReady(msgspec.Struct):
 class NodeReady(msgspec.Struct, frozen=True):
     """What the driver has to do, for other nodes and the disk, and for clients.
 
-    A `quarantine` has just begun, and has to be saved for the next start.
+    `quarantine` is set when one has just begun. The driver saves it for the next start.
     """
 
     replica: ReplicaReady

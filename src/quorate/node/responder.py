@@ -1,7 +1,7 @@
-"""Does for each active connection what can be done at once, and hands its output to the driver.
+"""Advances each active connection as far as it can go now, and hands its output to the driver.
 
-For one connection that is, in order: answer its confirmed reads, begin its backlog, handle its
-unread requests, and send what is ready. A connection that can go on stays active for the next turn.
+The steps for one connection are: answer its confirmed reads, begin its backlog, handle its unread
+requests, and send the finished replies. A connection with work left stays active for the next turn.
 """
 
 from quorate.node.connections.connection import Connection, ReplySlot
@@ -16,7 +16,7 @@ class Responder:
     """Serves the connections of one node.
 
     Args:
-        active: the connections for which something can be done now, by id.
+        active: the connections that can make progress now, by id.
         dispatcher: handles unread requests.
         pending: has the requests that need other servers.
         reads: answers confirmed reads.
@@ -38,7 +38,7 @@ class Responder:
         self._waits = waits
 
     def send_settled(self, ready: GatewayReady, now: int) -> None:
-        """Gives the connections the replies that their requests have got since the last call."""
+        """Delivers to their connections the replies that have arrived since the last call."""
         for slot in self._pending.take_settled():
             self._send_reply(slot, ready, now)
 

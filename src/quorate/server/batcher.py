@@ -1,6 +1,6 @@
 """Decides whether requests wait for those of other clients, to be submitted in one batch.
 
-A batch costs three servers about 1.5 ms, however small it is: messages, syncs, and above all waking
+A batch costs three nodes about 1.5 ms, however small it is: messages, syncs, and above all waking
 each process. Clients that got their replies together send their next requests one after the other.
 If the first request did not wait for the last, the clients would split into groups that take turns,
 and each group would cost a batch. Measured with 50 connections, waiting gives 1.3 to 1.5 times as

@@ -3,7 +3,7 @@
 Everything that arrives in one pass of the event loop is fed to the node first. Then one *turn* of
 the driver drains the node: messages are sent, one write goes to the log, replies are sent. So
 requests that arrive together cost one round of messages, one write and one sync. While clients are
-sending, their requests wait for each other for a moment (`server.batcher`).
+sending, their requests wait briefly, to form a batch (`server.batcher`).
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 
 HAND_OVER_AFTER_S = 0.25
-"""When a leader that is stopping hands its leadership over, even if clients still wait."""
+"""After this time, a stopping leader hands its leadership over even if clients still wait."""
 CLIENT_CLOSE_GRACE_S = 0.25
 """How long a stopping node waits for clients to close their connections after the last reply.
 
@@ -50,7 +50,7 @@ class Peers(Protocol):
         """Handles the members of the cluster after a change."""
 
     def level_raised(self, level: int) -> None:
-        """Handles the level of the cluster after a change."""
+        """Handles a rise of the cluster's feature level."""
 
     def log_begun(self) -> None:
         """Handles the first entry or snapshot of the node."""
@@ -80,25 +80,24 @@ class SnapshotKeeper(Protocol):
         """Writes a piece of the leader's snapshot: `Driver.chunk_written` follows."""
 
     def restore(self) -> None:
-        """Reads the newest snapshot: `Driver.sections_read` follows, again and again."""
+        """Reads the newest snapshot: `Driver.sections_read` follows repeatedly."""
 
 
 class Driver:
     """Runs one node.
 
     Args:
-        node: the node.
         loop: the event loop that everything here runs on.
         peers: the links to other nodes.
         log: the durable log.
-        snapshots: on the disk.
-        backups: reads their files; `stop` closes it. None if the node has no port for clients.
+        snapshots: reads and writes the snapshots on the disk.
+        backups: reads the files of backups; `stop` closes it. None without a port for clients.
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
         save_quarantine: marks the data directory.
         on_healing: called when an operator has ordered the node to begin again without data.
-        tls: for commands that are passed on to other members.
+        tls: secures the commands that are relayed to other members.
     """
 
     def __init__(  # noqa: PLR0913 - keywords
@@ -167,7 +166,7 @@ class Driver:
     async def leave(self) -> None:
         """Stops reading from clients, answers what was read, and hands leadership over.
 
-        So a command that is not answered when its connection ends was never looked at. This takes
+        So a command that is not answered when its connection ends was never executed. This takes
         as long as a command may take, and longer if a client does not read its replies. Each
         connection ends as soon as its own commands are answered.
         """
@@ -235,11 +234,11 @@ class Driver:
         self._node.overview.link_made(peer)
 
     def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
-        """Notes why there is no such connection."""
+        """Notes why there is no connection for messages to another node."""
         self._node.overview.link_failed(peer, failure, is_refused=is_refused)
 
     def peer_announced(self, hello: Hello) -> None:
-        """Notes what another node has just said of itself."""
+        """Notes the hello that another node has just sent."""
         if not self._stopped:
             self._node.peer_announced(hello, wall_clock_ms(), monotonic_us())
 

@@ -1,4 +1,4 @@
-"""`ClientMemory` against a simple model that computes each sum anew."""
+"""`ClientMemory` against a simple model that recomputes each sum."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Clients of all kinds at once, with small limits: each command is answered in the end, in order.
 
 Clients send pipelines in pieces, stop reading, break the protocol, send QUIT, or disconnect at any
-moment. Afterwards no memory is counted for them any more, so new clients can use all of it.
+time. Afterwards no memory is counted for them any more, so new clients can use all of it.
 """
 
 from __future__ import annotations

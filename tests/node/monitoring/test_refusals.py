@@ -55,17 +55,17 @@ def test_an_error_names_its_limit(error, limit):
 def test_errors_count_inside_of_arrays_and_not_inside_of_values():
     value = b"$%d\r\n%b\r\n" % (len(OOM), OOM)
     errors = ErrorCounts()
-    assert errors.look_at(b"*3\r\n" + OOM + value + b"*1\r\n" + OOM, 1) == ["maxmemory"] * 2
-    assert errors.look_at(value + OOM, 2) == ["maxmemory"]
-    assert not errors.look_at(b"*1\r\n" + value, 1)
-    assert not errors.look_at(value, 1)
+    assert errors.add_replies(b"*3\r\n" + OOM + value + b"*1\r\n" + OOM, 1) == ["maxmemory"] * 2
+    assert errors.add_replies(value + OOM, 2) == ["maxmemory"]
+    assert not errors.add_replies(b"*1\r\n" + value, 1)
+    assert not errors.add_replies(value, 1)
 
 
 def test_the_search_of_a_long_reply_is_bounded():
     errors = ErrorCounts()
-    assert errors.look_at(b"*200001\r\n" + b"+OK\r\n" * 200_000 + OOM, 1) == ["maxmemory"]
-    assert len(errors.look_at(b"*200000\r\n" + OOM * 200_000, 1)) == MAX_INNER_ERRORS
-    assert not errors.look_at(b"-ERR " + b"x" * 1_000_000 + b" exceeds maximum\r\n", 1)
+    assert errors.add_replies(b"*200001\r\n" + b"+OK\r\n" * 200_000 + OOM, 1) == ["maxmemory"]
+    assert len(errors.add_replies(b"*200000\r\n" + OOM * 200_000, 1)) == MAX_INNER_ERRORS
+    assert not errors.add_replies(b"-ERR " + b"x" * 1_000_000 + b" exceeds maximum\r\n", 1)
 
 
 def test_only_the_node_that_answers_counts_and_reports(cluster):

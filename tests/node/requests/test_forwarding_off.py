@@ -1,4 +1,4 @@
-"""Without forwarding, a server that does not lead refuses commands at once."""
+"""Without forwarding, a node that does not lead refuses commands at once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The memory that a server uses for unsent replies and unprocessed input, on real sockets."""
+"""The memory that a node uses for unsent replies and unprocessed input, on real sockets."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""What is logged of connections that were refused or aborted."""
+"""The log lines for connections that were refused or aborted."""
 
 import logging
 

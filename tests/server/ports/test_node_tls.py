@@ -1,4 +1,4 @@
-"""The files of a node, and sessions that are made from them."""
+"""A node's TLS files, and the sessions made from them."""
 
 import base64
 import re

@@ -1,6 +1,6 @@
-"""Links between servers: made, refused, broken and made again, over real sockets.
+"""Links between nodes: made, refused, broken and made again, over real sockets.
 
-`node/members/test_peer_admission.py` tests which servers are accepted, and at which addresses.
+`node/members/test_peer_admission.py` tests which nodes are accepted, and at which addresses.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Links between servers with TLS, over real sockets."""
+"""Links between nodes with TLS, over real sockets."""
 
 import asyncio
 import contextlib

@@ -11,7 +11,7 @@ from quorate.node.backups import Backups
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.long_requests import LongRequest
+from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.requests import Immediate, Read, Write, printable
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
@@ -91,7 +91,7 @@ class GatewayParts:
         self.backups = backups
         self.slow_writes = slow_writes
         self.connections = connections
-        self.long_requests: dict[int, LongRequest] = {}
+        self.long_requests: dict[int, RequestJob] = {}
         self.killed: list[int] = []
         self.audit: list[str] = []
         self.sleep_us = 0

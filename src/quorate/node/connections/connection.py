@@ -7,8 +7,8 @@ pipeline that alternates reads and writes runs as a whole. Plain writes and `ONC
 other, because they use different sessions, each of which keeps only its own order. Requests that
 have to wait are in a backlog, with everything behind them.
 
-Before a request gets that far, the whole connection may wait for something else: see `wait`.
-Anything but a reply reaches the client by `Connection.push`.
+Before a request gets that far, the whole connection may have to wait (module `wait`). Messages
+that are not replies reach the client through `Connection.push`.
 """
 
 from collections import deque
@@ -41,9 +41,9 @@ _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
 
 MAX_PUSH_BYTES: Final = 8 * 1024 * 1024
-"""Of the pushes that wait for one connection."""
+"""The limit on the queued pushes of one connection."""
 _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
-"""Pushes count as replies once they leave their queue. So they take little of that memory."""
+"""Pushes count as replies once they leave their queue, so only this much leaves at a time."""
 _PUSH_OVERHEAD_BYTES: Final = 56
 
 
@@ -52,20 +52,20 @@ class ReplySlot:
 
     Attributes:
         connection: gets the reply.
-        kind: of the request.
-        size: memory that counts until the request is answered; of an immediate answer, until it is
-            sent.
+        kind: the type of the request.
+        size: the memory counted until the request is answered. An immediate reply is counted until
+            it is sent.
         arrived_at: when the request arrived, in microseconds.
-        deadline: when the request times out, if it does not wait in the backlog then.
-        protocol: of the reply, as it was when the request arrived.
+        deadline: when the request times out, unless it is still in the backlog.
+        protocol: the connection's RESP version when the request arrived.
         is_muted: whether the client wants no reply.
         requests: how many requests have their replies here.
-        read: a read that may be answered. The reply is computed when it can be sent, since replies
+        read: a confirmed read. The reply is computed when it can be sent, since replies
             take up memory.
-        reply: encoded, once it is known.
-        command: of the first request; None if the time until the reply is not measured.
-        other_commands: of the further requests that are not calls of `command`.
-        arguments: for the slow log.
+        reply: the encoded reply, once it is known.
+        command: the first request's command; None if the latency is not measured.
+        other_commands: the commands of later requests in this slot, if they differ from `command`.
+        arguments: the call that the slow log would show.
     """
 
     __slots__ = (
@@ -102,7 +102,7 @@ class ReplySlot:
         self.arguments: KeptArguments | None = None
 
     def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
-        """Notes the call that the newest request is, and how much memory that takes up."""
+        """Records the newest request of this slot for the `Meter`; `size` is its memory."""
         if self.command is None:
             self.command = command
         elif command is self.command:
@@ -122,10 +122,11 @@ class ReplySlot:
 
 
 class Answers:
-    """Collects the slots with replies that can be sent, of all connections, for the `Meter`.
+    """Collects the answered slots of all connections for the `Meter`.
 
     Attributes:
-        refused: for each reply with errors at limits: its client, its command, and these limits.
+        refused: the client, the command and the limits of each reply that reports an exceeded
+            limit.
     """
 
     def __init__(self) -> None:
@@ -135,7 +136,7 @@ class Answers:
 
     def add(self, slot: ReplySlot, reply: bytes) -> None:
         if slot.kind is not Immediate:
-            limits = self.errors.look_at(reply, slot.requests, is_read=slot.kind is Read)
+            limits = self.errors.add_replies(reply, slot.requests, is_read=slot.kind is Read)
             if limits:
                 self.refused.append((slot.connection, slot.command_names(), limits))
         if slot.read is not None:
@@ -144,8 +145,8 @@ class Answers:
             self.slots.append(slot)
 
     def add_immediate(self, connection: "Connection", reply: bytes, name: bytes) -> None:
-        """Looks at the reply that a connection's present request gets at once."""
-        limits = self.errors.look_at(reply, 1)
+        """Counts the errors in an immediate reply."""
+        limits = self.errors.add_replies(reply, 1)
         if limits:
             self.refused.append((connection, name.lower().decode("latin-1"), limits))
 
@@ -155,14 +156,14 @@ class Connection:
 
     Attributes:
         id: number of the connection at this node, never reused.
-        addresses: of the client, and the one that it has connected to.
+        addresses: the client's address, and the local address that it connected to.
         opened_at: when it connected, in microseconds.
         active_at: when it last sent something.
-        answered_at: when a write of it was last answered while long commands kept the node busy.
-        served_at: when a write of it last succeeded while they did.
+        answered_at: when it last got an outcome while long commands kept the node busy.
+        served_at: when such an outcome was last a success.
         command: its last command; None before the first.
         state: what earlier commands have set for later ones.
-        parser: of the client's bytes.
+        parser: turns the client's bytes into requests.
         unread: parsed requests that are not handled yet. Their timeouts have not begun.
         final_reply: sent after all of `unread` is answered, before the connection ends; None while
             the client may send more.
@@ -170,15 +171,15 @@ class Connection:
         running: how many requests of each kind have begun and are not answered.
         pending_bytes: memory of all unanswered requests.
         is_writable: whether the client's socket has taken all replies. If not, nothing more begins.
-        written_bytes: of the plain writes that began since nothing was running.
-        reserved_bytes: for replies to reads that run with writes, since then.
+        written_bytes: the size of the plain writes begun since the last time nothing was running.
+        reserved_bytes: the memory reserved in that period for reads that run with writes.
         is_incomplete: whether only the beginning of a request has arrived.
-        wait: why `unread` is not looked at for now; None if the connection does not wait.
+        wait: why `unread` is not being handled; None if the connection does not wait.
         received: how many requests have arrived.
         auth: belongs to the `Authorizer`.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
-        has_lost_push: a push found no room, so the connection has to end at once.
+        has_lost_push: the queue of pushes overflowed, so the connection has to end at once.
     """
 
     __slots__ = (
@@ -263,19 +264,19 @@ class Connection:
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
         self._sendable_bytes = 0
-        self._output_bytes = 0  # of all replies that exist
+        self._output_bytes = 0  # includes replies that wait for an earlier one
         self._pushes: deque[bytes] | None = None  # an empty deque takes 700 bytes
         self._push_bytes = 0
 
     def activate(self) -> None:
-        """Has the node serve this connection at the next opportunity."""
+        """Schedules this connection for the `Responder`."""
         self._active[self.id] = self
 
     # ------------------------------------------------------------------ limits
 
     @property
     def is_full(self) -> bool:
-        """Whether no more requests should be looked at for now."""
+        """Whether no more requests should be handled for now."""
         if not self.is_writable or self.wait is not None:
             return True
         if self._output_bytes > 0 and (
@@ -302,7 +303,7 @@ class Connection:
 
     @property
     def output_bytes(self) -> int:
-        """How many bytes of replies wait for it."""
+        """How many bytes of replies are not yet passed to the driver."""
         return self._output_bytes
 
     @property
@@ -343,11 +344,11 @@ class Connection:
 
     @property
     def has_present_users(self) -> bool:
-        """Whether the node knows all changes of the users from before that request arrived."""
+        """Whether the node knows all changes of the users that preceded the current request."""
         return self.request_number <= self.auth.present_for
 
     def may_begin(self, request: Request) -> bool:
-        """Whether this request, which has its slot, does not have to wait for earlier ones.
+        """Whether a request that has its slot can begin without waiting for earlier ones.
 
         Calls of `ONCE` wait neither for each other nor for reads.
         """
@@ -451,7 +452,7 @@ class Connection:
         self._add_reply(len(slot.reply))
 
     def answer(self, reply: bytes, name: bytes = b"") -> None:
-        """Answers the present request at once, after the replies to all earlier ones.
+        """Answers the current request at once, after the replies to all earlier ones.
 
         The `name` of its command is for the node's log, in case a limit has refused it.
         """
@@ -473,7 +474,7 @@ class Connection:
     def measure_answer(
         self, command: Definition, arguments: list[bytes], size: int, now: int
     ) -> None:
-        """Has a call measured that this node has executed alone, until the end of the turn."""
+        """Records a locally executed call, which the `Meter` times until the end of the turn."""
         slot = ReplySlot(self, Immediate, 0, now, 0)
         slot.measure(command, arguments, size)
         self._answers.slots.append(slot)
@@ -525,10 +526,10 @@ class Connection:
     # ------------------------------------------------------------------ pushes
 
     def push(self, message: bytes) -> None:
-        """Queues an encoded message that is no reply. Many connections may share its bytes.
+        """Queues an encoded message that is not a reply. Many connections may share its bytes.
 
         Pushes keep their order and overtake no reply. They leave the queue only as fast as the
-        client reads. If there is no room for one, the connection ends, so no client sees a gap.
+        client reads. If the queue overflows, the connection ends, so no client sees a gap.
         Like replies, they are dropped while `CLIENT REPLY` has muted the connection.
         """
         if self.closing or self.has_lost_push:
@@ -544,11 +545,11 @@ class Connection:
 
     @property
     def can_push(self) -> bool:
-        """Whether pushes wait, and the client has got all replies and is reading."""
+        """Whether pushes are queued, all requests are answered, and the client is reading."""
         return self._push_bytes > 0 and self.is_writable and self.is_idle and not self.closing
 
     def drop_pushes(self) -> None:
-        """Drops the pushes that wait."""
+        """Drops the queued pushes."""
         self._push_bytes = 0
         self._pushes = None
 

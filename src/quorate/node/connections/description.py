@@ -3,7 +3,7 @@
 from quorate.kv.errors import CommandError
 from quorate.node.connections.connection import Connection
 
-_MAX_NAME_BYTES = 1024  # of a connection's name, which is kept as long as the connection
+_MAX_NAME_BYTES = 1024  # a name is kept in memory for as long as its connection
 
 
 def describe_client(client: Connection, now: int) -> str:
@@ -34,7 +34,7 @@ def describe_client(client: Connection, now: int) -> str:
 
 
 def connection_name(name: bytes) -> bytes:
-    """Returns the name if a connection can have it."""
+    """Returns the name, or raises `CommandError` if it is not valid for a connection."""
     return printable_name(name, "Client names")
 
 

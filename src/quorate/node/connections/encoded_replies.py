@@ -6,7 +6,7 @@ from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
 
 
 def end_of_replies(data: bytes, end: int, missing: int) -> int:
-    """Returns where this many encoded replies end that follow each other from an offset on."""
+    """Skips `missing` encoded replies, starting at offset `end`; returns the offset after them."""
     singly = 0  # lines until the next attempt to match many
     while missing:
         if not singly and missing >= SMALL_REPLIES:

@@ -12,13 +12,13 @@ ERR EXECABORT EXECUTED LOADING MISMATCH NOAUTH NOPERM NOSCRIPT NOTEXECUTED NOTLE
 SESSIONEXPIRED STALE TOOMANYSESSIONS TRYAGAIN UNAVAILABLE UNKNOWN WINDOW WRONGPASS WRONGTYPE
 """
 _OTHER = "other"
-"""For all further codes: a script can answer with any."""
+"""Stands for all other codes: a script can answer with any."""
 _LONGEST_CODE: Final = 32
 _MINUS: Final = 0x2D
 _STAR: Final = 0x2A
 _INNER_ERROR: Final = re.compile(rb"\n(-(?:ERR|EXECABORT|OOM) [^\n]{0,256})")
 MAX_INNER_ERRORS: Final = 2048
-"""Only these first errors inside of a reply are looked at, because the search cannot pause."""
+"""The most errors that are examined inside one reply, because the search cannot pause."""
 _MAX_WALKED_BYTES: Final = 64 * 1024
 
 
@@ -27,7 +27,11 @@ def _is_error(reply: bytes) -> bool:
 
 
 def _limits_in(replies: bytes) -> list[str]:
-    """The search also finds a value that holds an encoded error. Only the slow walk does not."""
+    """Returns the limits that caused errors in these replies.
+
+    The fast search also matches values that contain an encoded error. Small replies are therefore
+    checked again by the slow, exact walk.
+    """
     errors = [match[1] for match in islice(_INNER_ERROR.finditer(replies), MAX_INNER_ERRORS)]
     if errors and len(replies) <= _MAX_WALKED_BYTES:
         errors = list(errors_in(replies))
@@ -38,7 +42,7 @@ def _limits_in(replies: bytes) -> list[str]:
 
 
 class ErrorCounts:
-    """The errors that are whole replies; not those inside of an array, as from `EXEC`.
+    """Counts the errors that are whole replies, not those inside an array, as from `EXEC`.
 
     Attributes:
         by_code: read-only. It has every code from the start, so that the first error shows as an
@@ -52,12 +56,13 @@ class ErrorCounts:
     def reset(self) -> None:
         self.by_code = dict.fromkeys([*_CODES.split(), _OTHER], 0)
 
-    def look_at(self, replies: bytes, count: int, *, is_read: bool = False) -> list[str] | None:
+    def add_replies(self, replies: bytes, count: int, *, is_read: bool = False) -> list[str] | None:
         """Counts the errors among `count` encoded replies.
 
         Returns:
-            The limit of each error that one has caused, also inside of the reply to a transaction
-            or a batch, which are no reads. None or an empty list if there is no such error.
+            The name of the limit for each error that a limit has caused; None or an empty list if
+            there is none. Unless `is_read`, errors inside an array are included, as in the reply to
+            a transaction or a batch.
         """
         if count == 1:
             if _is_error(replies):

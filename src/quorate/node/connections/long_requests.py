@@ -1,7 +1,7 @@
 """Requests with very many arguments, which are checked and encoded over several turns.
 
-The job of such a request looks at its arguments and its connection, never at the data. What begins
-the request comes after the job, with the time of that turn.
+The job reads only the request's arguments and its connection, never the data. The request begins
+after the job has ended, with the time of that later turn.
 """
 
 from collections.abc import Callable
@@ -10,12 +10,12 @@ from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
 
 
-class LongRequest:
+class RequestJob:
     """The job for the first unread request of a connection.
 
     Attributes:
-        begin: left by the job for its end; takes the present time as `now`.
-        kept_bytes: the least memory of the request.
+        begin: set by the job, and called with `now` after it, to begin the request.
+        kept_bytes: a lower bound for the memory of the request.
     """
 
     def __init__(self, job: Callable[[], None], arguments: int, timer: SliceTimer | None) -> None:

@@ -21,7 +21,7 @@ class _Unsent:
     """Replies that a client's socket has not taken.
 
     Attributes:
-        size: in bytes.
+        size: their size in bytes.
         since: when the size last became smaller, in microseconds.
     """
 
@@ -34,9 +34,9 @@ class ClientMemory:
     """Counts the memory that clients take up, by connection id.
 
     Attributes:
-        pending_bytes: of all unanswered requests. Callers change this and the next directly,
-            because they change with every request.
-        new_reply_bytes: of replies that went to their sockets at once in this turn.
+        pending_bytes: the memory of all unanswered requests. Callers update this and
+            `new_reply_bytes` directly, because both change with every request.
+        new_reply_bytes: the size of the replies that went to their sockets at once in this turn.
     """
 
     def __init__(self, limits: NodeLimits) -> None:
@@ -49,7 +49,7 @@ class ClientMemory:
         self._unsent: OrderedDict[int, _Unsent] = OrderedDict()  # longest without progress first
         self._incomplete_bytes = 0
         self._incomplete: dict[int, int] = {}
-        self._large: set[int] = set()  # those of more than `unchecked_request_bytes`
+        self._large: set[int] = set()  # with an incomplete request above `unchecked_request_bytes`
         self._preferred: int | None = None
         self._preferred_progress_at = 0
 
@@ -89,7 +89,7 @@ class ClientMemory:
         self._blocked_bytes += size
 
     def unblock_replies(self, size: int) -> None:
-        """Notes that replies wait for no earlier one any more."""
+        """Notes that replies no longer wait for an earlier one."""
         self._blocked_bytes -= size
 
     def drop_replies(self, size: int) -> None:
@@ -136,7 +136,7 @@ class ClientMemory:
 
     @property
     def is_full_of_requests(self) -> bool:
-        """Whether connections with unanswered requests should get no further ones in."""
+        """Whether connections with unanswered requests should begin no further ones."""
         return self.pending_bytes >= self._limits.node_pending_bytes
 
     def set_incomplete(self, connection: int, size: int, now: int) -> None:
@@ -158,7 +158,7 @@ class ClientMemory:
 
     @property
     def preferred(self) -> int | None:
-        """The only connection with an incomplete request that is read, if the limit is reached.
+        """At the limit on incomplete requests, the only connection that may continue its request.
 
         It is the one with the largest part of a request, so that one request gets finished.
         """

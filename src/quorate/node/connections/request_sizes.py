@@ -8,16 +8,16 @@ from quorate.wire.resp_limits import ARGUMENT_BYTES
 REQUEST_BYTES: Final = 430
 """Measured memory of a request until it is answered, without its arguments.
 
-It covers the place in the order of replies, the deadline and the submission.
+It covers the reply slot, the deadline and the submission.
 """
 
 ANSWER_BYTES = 150
 """Measured memory of a reply that waits for earlier replies, without its own bytes."""
 
 MANY_ARGUMENTS: Final = 4_096
-"""A request with more words is checked over several turns; see `long_requests`."""
+"""A request with more arguments is checked over several turns; see `long_requests`."""
 PART_ARGUMENTS: Final = 65_536
-"""Built-in functions go through this many words in a few milliseconds."""
+"""Built-in functions go through this many arguments in a few milliseconds."""
 
 
 def pending_bytes(arguments: list[bytes]) -> int:
@@ -33,7 +33,7 @@ def pending_bytes(arguments: list[bytes]) -> int:
 
 
 def longest_argument(arguments: list[bytes]) -> int:
-    """Returns its length; 0 if there is none."""
+    """Returns the length of the longest argument; 0 if there is none."""
     if len(arguments) <= PART_ARGUMENTS:
         return max(map(len, arguments), default=0)
     return max([max(map(len, part)) for part in in_parts(arguments, PART_ARGUMENTS)])

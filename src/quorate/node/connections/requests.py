@@ -11,7 +11,7 @@ from quorate.kv.query import Query
 from quorate.protocol.replies import Reply
 
 EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
-"""For a read that only has to be confirmed. It takes no time and needs no permission."""
+"""The query of a read that only has to be confirmed. It takes no time and needs no permission."""
 
 
 def printable(argument: bytes, longest: int = 128) -> str:
@@ -33,9 +33,9 @@ class Read(msgspec.Struct, frozen=True, gc=False):
     """A linearizable read.
 
     Attributes:
-        query: for the state machine.
+        query: what the state machine is asked.
         reply: turns the machine's result into a reply.
-        may_take_long: see `Command`.
+        may_take_long: whether it runs in slices.
     """
 
     returned: ClassVar[None] = None
@@ -53,9 +53,9 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     """A write of a connection without a session.
 
     Attributes:
-        command: encoded for the state machine.
-        returned: asks for the length of the value that is the reply; None for any other reply.
-        cost_keys: of the calls in it that may take long; see `slow_writes`.
+        command: the write, encoded for the state machine.
+        returned: if the reply is a stored value, a query for the length of that value.
+        cost_keys: identify the calls in it that may take long, for `SlowWrites`.
     """
 
     command: bytes
@@ -67,11 +67,11 @@ class SessionOperation(msgspec.Struct, frozen=True, gc=False):
     """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
 
     Attributes:
-        operation: for the replica.
-        returned: see `Write`.
+        operation: what is submitted to the replica.
+        returned: if the reply is a stored value, a query for the length of that value.
         has_two_encodings: whether the session may know the write by `writes.other_encoding`.
-        batch_errors: of `QUORATE.BATCH` only: the replies to refused commands, by position.
-        cost_keys: see `Write`.
+        batch_errors: the replies to the refused commands of a `QUORATE.BATCH`, by position.
+        cost_keys: identify the calls in it that may take long, for `SlowWrites`.
     """
 
     operation: Operation

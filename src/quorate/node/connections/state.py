@@ -12,7 +12,7 @@ from quorate.node.connections.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
 
 ALL_REQUESTS = -1
-"""As `muted_requests`: the present request and all later ones."""
+"""The value of `muted_requests` that mutes the current request and all later ones."""
 
 
 class Login:
@@ -20,13 +20,13 @@ class Login:
 
     Attributes:
         user: the id of the user.
-        name: of the user.
-        password: to check the login again, and to relay commands to other members.
-        is_final: whether it outlasts changes of the password, as in Redis. Not so before it is
-            confirmed, nor for `default` while any password will do.
+        name: the name of the user.
+        password: kept to check the login again, and to relay commands to other members.
+        is_final: whether it survives changes of the password, as in Redis. False before it is
+            confirmed, and for `default` while that user accepts any password.
         is_confirmed: whether it was checked after a read index.
-        is_wrong: by the known users. Before it is confirmed, a node that catches up may find it
-            right again.
+        is_wrong: whether the known users reject it. An unconfirmed login may become valid again
+            when the node catches up.
     """
 
     def __init__(self, user: str, name: bytes, password: bytes) -> None:
@@ -42,14 +42,14 @@ class ConnectionState:
     """The state of a connection, as it is at first and after `RESET`.
 
     Attributes:
-        protocol: of the replies: 2 or 3.
+        protocol: the RESP version of the replies, 2 or 3.
         name: set by the client.
         library: the name of the client's library, as the client reports it.
-        library_version: of that library.
-        muted_requests: how many requests get no reply, from the present one on.
-        transactions: the open one, and the watched keys.
-        database: the number of the chosen one; None after one was chosen that does not exist.
-        login: None without one.
+        library_version: the version of that library.
+        muted_requests: how many requests get no reply, starting with the current one.
+        transactions: the open transaction and the watched keys.
+        database: the number of the selected database; None after selecting one that does not exist.
+        login: None until the client logs in.
         user: the id that requests carry; `ANONYMOUS` until a login is confirmed.
         is_trusted: whether commands on the data are known to need no check by this node.
         is_monitor: whether the client has sent `MONITOR`.
@@ -80,7 +80,7 @@ class ConnectionState:
 
     @property
     def is_revoked(self) -> bool:
-        """Whether the login is wrong for good, so that the connection ends."""
+        """Whether the login is permanently invalid, so that the connection ends."""
         return self.login is not None and self.login.is_confirmed and self.login.is_wrong
 
     @property
@@ -113,10 +113,10 @@ class AuthState:
     Attributes:
         asked_for: the last request for which the node has asked for the present users.
         asked_at: when it began to ask for them.
-        present_for: the last request for which it has them.
+        present_for: the last request for which the node has the present users.
         has_changed_users: whether the last admitted request is a change of the users.
-        login_since: since when the next request, a login, has waited after failed ones.
-        due_login: the request, a login, that has waited long enough.
+        login_since: when the pending login began to wait because of earlier failed logins.
+        due_login: the number of the login request that has waited long enough.
         refusals: how many requests were refused.
     """
 

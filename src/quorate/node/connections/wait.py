@@ -1,4 +1,4 @@
-"""The one way in which a connection waits before the node looks at its next request.
+"""The one way in which a connection waits before the node handles its next request.
 
 A wait ends at its deadline, when `WaitList.wake` reports the awaited event, or when the client
 disconnects. The end of the client's input and a shutdown do not shorten it: every request that was
@@ -36,7 +36,7 @@ class Wait:
         reason: decides how the connection resumes.
         deadline: when it ends at the latest; None if it has no timeout of its own.
         on_end: called once with the present time, however the wait ends.
-        number: given by the `WaitList`.
+        number: identifies it in the `WaitList`.
     """
 
     __slots__ = ("deadline", "number", "on_end", "reason")

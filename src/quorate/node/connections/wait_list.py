@@ -13,7 +13,7 @@ from quorate.node.connections.wait import Wait, WaitReason
 
 _AT_ONCE: Final = 0
 _SPARE_DEADLINES: Final = 1_000
-"""Deadlines of ended waits are removed when there are this many more of them than of others."""
+"""The heap is rebuilt when stale deadlines outnumber the current waits by this many."""
 
 
 class WaitList:
@@ -21,8 +21,8 @@ class WaitList:
 
     def __init__(self) -> None:
         self._waiting: dict[int, Connection] = {}  # by the number of the wait
-        self._slots: dict[int, ReplySlot] = {}  # of the waits for a reply, by their number
-        self._deadlines: list[tuple[int, int]] = []  # a heap, with the numbers
+        self._slots: dict[int, ReplySlot] = {}  # the awaited replies, by the number of the wait
+        self._deadlines: list[tuple[int, int]] = []  # a heap of (deadline, number)
         self._last_number = 0
 
     def begin(self, connection: Connection, wait: Wait) -> None:

@@ -1,7 +1,7 @@
 """`MONITOR`: clients that get a line for each command that this node accepts.
 
-The lines are pushes, so a monitor that falls too far behind is disconnected. So is one that has
-lost the permission.
+The lines are pushes, so a monitor that falls too far behind is disconnected. A monitor that
+loses its permission is disconnected too.
 """
 
 from collections.abc import Callable
@@ -13,8 +13,8 @@ from quorate.node.connections.connection import Connection
 from quorate.node.connections.shown_arguments import shown_arguments
 
 MAX_MONITORS: Final = 8
-MONITOR_WORDS: Final = 128
-MONITOR_WORD_BYTES: Final = 1024
+MONITOR_ARGUMENTS: Final = 128
+MONITOR_ARGUMENT_BYTES: Final = 1024
 
 _NAMED = {"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r", "\t": "\\t", "\a": "\\a", "\b": "\\b"}
 _ESCAPES: Final = [
@@ -68,7 +68,7 @@ class Monitors:
 
 
 def _line(client: Connection, arguments: list[bytes], date_us: int) -> bytes:
-    shown = shown_arguments(arguments, MONITOR_WORDS, MONITOR_WORD_BYTES)
+    shown = shown_arguments(arguments, MONITOR_ARGUMENTS, MONITOR_ARGUMENT_BYTES)
     quoted = '" "'.join([word.decode("latin-1").translate(_ESCAPES) for word in shown])
     seconds, microseconds = divmod(date_us, 1_000_000)
     origin = f"{client.state.database or 0} {client.addresses[0]}"

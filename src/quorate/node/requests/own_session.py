@@ -46,9 +46,9 @@ class OwnSession:
     Args:
         node: id of this node.
         boot: how often this node has started. Sessions of later boots have greater incarnations.
-        limits: the window and the pauses.
-        data_id: of the data directory, where boots are counted. A node that comes back with another
-            directory is another owner of sessions.
+        limits: give the size of the window and the delays of retries.
+        data_id: identifies the data directory, where boots are counted. A node that returns with
+            another directory owns different sessions.
         encode_reply: turns a reply of the state machine into one for the client.
         started_s: when the process started, in seconds. After a directory was restored from a
             backup, a boot may repeat; its session must not be taken for the earlier one, or a new
@@ -109,7 +109,7 @@ class OwnSession:
                 operation = OpenSession(owner=self._owner, incarnation=self._incarnation)
                 yield SubmittedWrites(0, self._epoch, 0, ()), operation
             return
-        for writes in _portions(self._take_unsubmitted()):
+        for writes in _split_into_submissions(self._take_unsubmitted()):
             first, answered = writes[0].first_unanswered, len(writes[0].replies)
             commands = [command for write in writes for command in write.commands]
             yield (
@@ -211,9 +211,7 @@ class OwnSession:
     def abandon(self, write: PendingWrite, refusal: bytes) -> None:
         """Settles a write that has timed out or is refused.
 
-        Args:
-            write: the write.
-            refusal: the reply if it was not executed and never will be.
+        The reply is `refusal` if the write will never be executed, and otherwise `UNKNOWN`.
         """
         self._pop_answered()
         if write.seq == 0:
@@ -286,7 +284,7 @@ class OwnSession:
                     self._repeat(attempt)
                     self._retry_at = now + self._limits.retry_delay_us
                 case _:
-                    # Impossible for numbers that this node gives out. If another node says so,
+                    # Impossible for numbers that this node gives out. If another node reports it,
                     # the outcome is unknown.
                     assert from_peer, f"{outcome!r} for a write that this node has numbered"
                     write.replies += (UNKNOWN,) * (at + 1 - len(write.replies))
@@ -328,7 +326,7 @@ class OwnSession:
                 writes.popleft()
 
 
-def _portions(writes: list[PendingWrite]) -> Iterator[tuple[PendingWrite, ...]]:
+def _split_into_submissions(writes: list[PendingWrite]) -> Iterator[tuple[PendingWrite, ...]]:
     """Splits consecutive writes into submissions of bounded size."""
     size = 0
     begin = 0

@@ -1,4 +1,4 @@
-"""The requests that need other nodes: begins and submits them, and takes their outcomes.
+"""The requests that need other nodes: begins and submits them, and handles their outcomes.
 
 A `ReplySlot` keeps the place of each in the order of replies. The request begins at once, or waits
 in its connection's backlog. It ends with the outcome that the replica reports, or is abandoned
@@ -59,16 +59,16 @@ class PendingRequests:
     Args:
         replica: executes them.
         own_session: carries the writes of plain connections.
-        limits: of this node.
         memory: counts the requests.
 
     Attributes:
-        unanswered: in the order of their deadlines; None for a request in its backlog.
+        unanswered: the requests by slot, in the order of their deadlines. The value is None while
+            a request is in its backlog.
         slow_writes: bounds the requests that may take long.
         refusal: the answer to all requests while this node cannot serve.
         is_busy: whether long commands keep the node busy.
-        busy_at: when they last did.
-        is_leaving: whether the node is about to end.
+        busy_at: when `is_busy` was last true.
+        is_leaving: whether the node is shutting down.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class PendingRequests:
 
         Args:
             now: the present time.
-            can_submit: see `submit`, which has to learn each change.
+            can_submit: whether there is a leader. `submit` has to run after each change.
         """
         if self.unanswered or self._new_reads or can_submit != self._can_submit:
             return False
@@ -119,13 +119,13 @@ class PendingRequests:
             self.busy_at = now
 
     def leave(self) -> None:
-        """Gives no request more time from now on, because the node is about to end."""
+        """Stops extending the deadlines of requests, because the node is shutting down."""
         self.is_leaving = True
 
     # ------------------------------------------------------------------ requests begin
 
     def begin_chunk(self) -> None:
-        """Lets the next writes not join earlier ones, which arrived separately."""
+        """Keeps the next writes from joining earlier ones, which arrived separately."""
         self._joinable = None
 
     def add(self, connection: Connection, request: Request, *, size: int, now: int) -> ReplySlot:
@@ -148,7 +148,7 @@ class PendingRequests:
         return slot
 
     def add_own(self, command: bytes, now: int) -> ReplySlot:
-        """Begins a write of the node itself, as that of a client that has disconnected."""
+        """Begins a write of the node itself, as if from a client that has disconnected."""
         connection = Connection(0, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
         return self.add(connection, Write(command), size=0, now=now)
@@ -269,7 +269,7 @@ class PendingRequests:
         self.begin_backlog(connection, now)
 
     def restart_timeout(self, slot: ReplySlot, start: int) -> None:
-        """Lets the timeout of a request count from this time."""
+        """Restarts the timeout of a request at `start`, unless the node is shutting down."""
         if not self.is_leaving:
             slot.deadline = start + self._limits.command_timeout_us
             self.unanswered.move_to_end(slot)
@@ -345,7 +345,7 @@ class PendingRequests:
     # ------------------------------------------------------------------ answers
 
     def take_report(self, report: Report, now: int) -> None:
-        """Handles what became of an operation or a read."""
+        """Handles the outcome of an operation or a read."""
         if isinstance(report, ReadReady):
             self._read_ready(report.ticket)
         elif isinstance(report, ReadAnswered):
@@ -387,7 +387,7 @@ class PendingRequests:
         self._reads_with_writes.settled(pending)
         self._memory.pending_bytes -= slot.size
         reply = encode_reply(pending.read.reply(answer.result), slot.protocol)
-        if not connection.is_gone:  # asked now, since the encoding may pause
+        if not connection.is_gone:  # checked only now, since the encoding may pause
             slot.reply = reply
             connection.settle(slot)
             connection.activate()
@@ -421,7 +421,7 @@ class PendingRequests:
         return settled
 
     def _refuse_slow_writes(self, connection: Connection) -> None:
-        """Refuses the slow writes behind one that took too much work: each could do the same."""
+        """Refuses the slow writes behind one that took too much work: each could do so too."""
         kept: list[tuple[Request, ReplySlot]] = []
         while connection.backlog:
             request, _ = connection.backlog[0]
@@ -432,7 +432,7 @@ class PendingRequests:
         connection.backlog.extend(kept)
 
     def write_settled(self, connection: Connection) -> None:
-        """Sees that reads which ran with a write get their answers soon after it."""
+        """Ensures that reads which ran with a write are answered soon after it."""
         if connection.running[ReadBeforeWrite] and not connection.running[Write]:
             self._needs_commit_index = True
 
@@ -448,10 +448,8 @@ class PendingRequests:
     def abandon(self, slot: ReplySlot, refusal: bytes | None = None) -> None:
         """Answers a request without its outcome.
 
-        Args:
-            slot: of the request.
-            refusal: the reply, by default the error for a timeout. A write that may have been
-                executed, or may still be, gets `UNKNOWN` instead.
+        The reply is `refusal`, by default the error for a timeout. A write that may have been
+        executed, or may still be, gets `UNKNOWN` instead.
         """
         pending = self.unanswered.pop(slot)
         match pending:
@@ -478,7 +476,7 @@ class PendingRequests:
             self.abandon(lost.slot)
 
     def refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:
-        """Lets the requests of a backlog time out that had arrived by this time."""
+        """Times out the requests in a backlog that arrived no later than `arrived_by`."""
         while connection.backlog and connection.backlog[0][1].arrived_at <= arrived_by:
             self._refuse_first_of_backlog(connection, None)
 

@@ -17,7 +17,7 @@ from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply
 
 QUICK_REPLY_BYTES: Final = 4 * 1024 * 1024
-"""A read with a larger reply is a long one, whatever its command."""
+"""A read with a larger reply runs in slices, whatever its command."""
 
 
 class ReadQueue:
@@ -26,7 +26,7 @@ class ReadQueue:
     Args:
         replica: has the state.
         memory: counts the requests, and has the room for replies.
-        active: the connections for which something can be done now, by id. This puts them in order.
+        active: the connections that can make progress now, by id. `begin_turn` reorders them.
 
     Attributes:
         wanting_room: the connections with a read that waits for room, by id; read-only.

@@ -92,7 +92,7 @@ class ReadsWithWrites:
         self._submitted.pop(read.ticket, None)
 
     def _longest_reply(self, query: object, connection: Connection) -> int:
-        """Returns how large the values can be after the writes that come first."""
+        """Returns an upper bound for the size of the values after the preceding writes."""
         if not isinstance(query, Query) or query.command.returns is not Returns.VALUES:
             return 0
         keys = query.arguments[1:]

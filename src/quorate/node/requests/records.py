@@ -9,10 +9,10 @@ class PendingWrite:
 
     Attributes:
         slot: gets the replies.
-        commands: encoded for the state machine.
+        commands: the writes, encoded for the state machine.
         seq: number of the first command in the session; 0 before it has one.
         submissions: how many submissions may have put the commands into a log.
-        replies: to the first commands, as far as they are known.
+        replies: the replies known so far, to the first commands.
     """
 
     __slots__ = ("commands", "replies", "seq", "slot", "submissions")
@@ -31,13 +31,12 @@ class PendingWrite:
 
 
 class SubmittedWrites:
-    """One submission of consecutive writes; without writes, it opens or keeps the session.
+    """One submission of consecutive writes; without writes, it opens or renews the session.
 
     Attributes:
         session: id of the session.
-        epoch: of the session; see `OwnSession._repeat`.
+        epoch: increases whenever the session submits all unanswered writes again.
         first_seq: number of the first command. Earlier commands of the first write are answered.
-        writes: the writes.
     """
 
     def __init__(
@@ -50,13 +49,13 @@ class SubmittedWrites:
 
 
 class PendingRead:
-    """A read that may not be answered yet.
+    """A read that is not confirmed yet.
 
     Attributes:
-        ticket: at the replica.
+        ticket: identifies it at the replica.
         slot: gets the reply.
         read: the request.
-        reserved_bytes: for the reply, if the read runs with a write.
+        reserved_bytes: the memory reserved for the reply, if the read runs with a write.
     """
 
     __slots__ = ("read", "reserved_bytes", "slot", "ticket")

@@ -10,7 +10,7 @@ from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.resp_reply import encode_reply
 
 MAX_RELAYED_COMMANDS = 8
-"""Commands passed on at the same time; each takes a connection. Further ones are refused."""
+"""The most commands that are relayed at a time, each over a connection of its own."""
 
 _TOO_MANY = ErrorReply(
     "TRYAGAIN", f"not now: {MAX_RELAYED_COMMANDS} other commands are being passed on"
@@ -22,14 +22,14 @@ class Relays:
     """The commands that other members have not answered yet."""
 
     def __init__(self) -> None:
-        self._asked: dict[int, ReplySlot] = {}
+        self._unanswered: dict[int, ReplySlot] = {}
         self._new: list[tuple[int, RelayedCommand]] = []
         self._settled: list[ReplySlot] = []
 
     def add(self, ticket: int, relayed: RelayedCommand, slot: ReplySlot) -> None:
         """Adds a command; its reply goes to this slot."""
-        self._asked[ticket] = slot
-        if len(self._asked) > MAX_RELAYED_COMMANDS:
+        self._unanswered[ticket] = slot
+        if len(self._unanswered) > MAX_RELAYED_COMMANDS:
             self.answer(ticket, _TOO_MANY)
         else:
             self._new.append((ticket, relayed))
@@ -41,7 +41,7 @@ class Relays:
 
     def answer(self, ticket: int, reply: Reply = _NO_ANSWER) -> ReplySlot | None:
         """Answers a command; returns its slot, or None if it was answered before."""
-        slot = self._asked.pop(ticket, None)
+        slot = self._unanswered.pop(ticket, None)
         if slot is not None:
             slot.reply = encode_reply(reply, slot.protocol)
             self._settled.append(slot)

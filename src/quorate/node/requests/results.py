@@ -1,4 +1,4 @@
-"""Results of writes and of calls on sessions, as replies to clients.
+"""Results of writes and of operations on sessions, as replies to clients.
 
 The Clerk has an exception for each error code; docs/reference/errors.md lists them.
 """
@@ -79,7 +79,7 @@ _REFUSALS = {
 def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     """Turns the state machine's reply to a write into a reply to the client.
 
-    The reply may come from another node. If it makes no sense, the outcome is unknown.
+    The reply may come from another node. If it is malformed, the outcome is unknown.
     """
     if reply == OK_REPLY:
         return OK
@@ -104,8 +104,8 @@ def encode_batch_result(
 ) -> bytes:
     """Encodes how many leading commands of a batch have replies, and these replies.
 
-    Errors of the session never stand among them, for a script can answer with any error. If the
-    first command has one, it is the whole reply.
+    Errors of the session never appear among them, because a script can return any error. If the
+    first command has a session error, that error is the whole reply.
     """
     replies: list[bytes] = []
     for position, outcome in enumerate(result.outcomes):
@@ -117,7 +117,7 @@ def encode_batch_result(
     return encode_array([encode_integer(len(replies)), *replies])
 
 
-def encode_call_result(result: OperationResult, version: RespVersion) -> bytes:
+def encode_operation_result(result: OperationResult, version: RespVersion) -> bytes:
     """Encodes the result of `ONCE` or `QUORATE.SESSION`."""
     match result:
         case OpenedSession(session=session):

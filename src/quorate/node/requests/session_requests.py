@@ -8,7 +8,7 @@ operation may have been executed, or may still be, the reply says that the outco
 Otherwise the client would send the write again in a new session.
 
 After a timeout, a client sends the same write again, while the first submission may still be on a
-slow line. The new operation waits for that submission instead of adding another one.
+slow link. The new operation waits for that submission instead of adding another one.
 """
 
 import msgspec
@@ -25,7 +25,7 @@ from quorate.kv.writes import other_encoding
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import SessionOperation
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_call_result
+from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.replica.outcomes import Completed
 
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
@@ -37,11 +37,11 @@ class PendingOperation:
 
     Attributes:
         slot: gets the reply.
-        operation: to submit.
-        has_two_encodings: see `SessionOperation`; False once both were tried.
-        batch_errors: see `SessionOperation`.
+        operation: what is submitted.
+        has_two_encodings: whether the write's other encoding is still to be tried after a mismatch.
+        batch_errors: the replies to the refused commands of a batch, by position.
         submissions: how many submissions may have put it into a log.
-        ticket: of the submission under way; 0 if there is none.
+        ticket: identifies the submission under way; 0 if there is none.
     """
 
     __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
@@ -109,7 +109,7 @@ class SessionOperations:
         if pending.batch_errors is not None and isinstance(outcome.result, SubmissionOutcomes):
             reply = encode_batch_result(outcome.result, pending.batch_errors, pending.slot.protocol)
         else:
-            reply = encode_call_result(outcome.result, pending.slot.protocol)
+            reply = encode_operation_result(outcome.result, pending.slot.protocol)
         self._settle(pending, UNKNOWN if in_doubt else reply)
 
     def not_proposed(self, ticket: int, now: int) -> None:
@@ -127,9 +127,7 @@ class SessionOperations:
     def abandon(self, pending: PendingOperation, refusal: bytes) -> None:
         """Settles an operation that has timed out or is refused.
 
-        Args:
-            pending: without an answer.
-            refusal: the reply if it was not executed and never will be.
+        The reply is `refusal` if the operation will never be executed, and otherwise `UNKNOWN`.
         """
         self._waiting.pop(pending, None)
         if pending.ticket and (write := _write_of(pending.operation)) is not None:

@@ -1,10 +1,10 @@
 """Bounds the slow writes that a node has under way, so that other writes do not wait for them all.
 
-A node's writes take effect in the order in which it has submitted them. So of those that may take
-long, it submits only as many as are expected to fit into the share of one entry; further ones wait
-in the backlogs of their connections. Quick ones, slow ones, and those that have not run yet have a
-*lane* each, and never wait for another lane. What is expected follows from earlier runs
-(`WorkMeasured`). Where that proves wrong, the writes behind wait, and time out at worst.
+A node's writes take effect in the order in which it has submitted them. So it submits only as many
+possibly slow writes as are expected to fit into the work budget of one entry. The others wait in
+the backlogs of their connections. Quick writes, slow writes, and writes that have never run have a
+*lane* each, and never wait for another lane. The estimates come from earlier runs (`WorkMeasured`).
+If an estimate is too low, later writes wait, and at worst time out.
 """
 
 from collections import OrderedDict
@@ -34,8 +34,8 @@ class SlowWrites:
     """The requests of one node that have `cost_keys`.
 
     Attributes:
-        running: those under way, each with its lane and its expected steps; read-only.
-        waiting: the others, each the first of its backlog; read-only.
+        running: the requests under way, each with its lane and its expected steps; read-only.
+        waiting: the throttled requests, each the first of its backlog; read-only.
     """
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class SlowWrites:
         return self._estimate(cost_keys)[0] is self._quick
 
     def are_negligible(self, cost_keys: tuple[int, ...]) -> bool:
-        """Whether these are no scripts, and have lately been as quick as any other command."""
+        """Whether these calls are not scripts, and have recently been as quick as simple ones."""
         estimates, total = self._estimates, 0
         for key in cost_keys:
             total += estimates.get(key, ENTRY_STEPS)

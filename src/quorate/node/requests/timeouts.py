@@ -1,9 +1,9 @@
 """Decides when an unanswered request gets an error: at its timeout, or if the node cannot serve it.
 
-A request times out after `command_timeout_us` without an outcome. The time counts from when it
-begins, so that a long pipeline gets the time that it takes. It counts again while large data is on
-its way, and while long commands keep the node busy. Only a plain write then waits no more than half
-a timeout longer: after 5 s of silence redis-py sends it a second time.
+A request times out after `command_timeout_us` without an outcome. The timeout starts when the
+request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
+transit, and while long commands keep the node busy. On a busy node, a plain write gets only half a
+timeout more, because redis-py sends it a second time after 5 s of silence.
 """
 
 from quorate.kv.query import Query
@@ -24,7 +24,7 @@ class Timeouts:
 
     Attributes:
         extends_deadlines: whether requests get more time while parts of large messages move between
-            this node and others. Only a cluster of level 1 has no such messages.
+            this node and others. Feature level 1 has no such messages.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class Timeouts:
         pending.abandon_lost_reads()
 
     def expire_all_of(self, connections: dict[int, Connection]) -> None:
-        """Answers the requests of these connections, by id, as if their time had passed."""
+        """Answers the requests of these connections, by id, as if they had timed out."""
         if not any(each.is_running or each.backlog for each in connections.values()):
             return
         for slot, request in list(self._unanswered.items()):
@@ -114,7 +114,7 @@ class Timeouts:
                 self._time_out(slot, now)
 
     def _extend(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
-        """Gives a request that is due more time if there is a reason; returns whether it has."""
+        """Gives an overdue request more time if there is a reason; returns whether it did."""
         served_at = slot.connection.served_at
         if (
             request is not None

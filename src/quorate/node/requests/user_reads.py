@@ -1,4 +1,4 @@
-"""Reads after which a node knows all changes of the users from before a request arrived."""
+"""Reads that bring a node's users up to date before it authorizes a request."""
 
 from functools import partial
 

@@ -28,11 +28,12 @@ class Shedding:
     """Sheds the clients of one node.
 
     Args:
-        connections: all of them, by id.
+        connections: all connections of the node, by id.
         uses_loading: whether later connections get `LOADING`.
 
     Attributes:
-        obstacle: see `NodeStatus`. While there is one, `note_command` has to be called; read-only.
+        obstacle: why the node cannot serve; empty if it can. While it is set, call `note_command`
+            for each command. Read-only.
         leaving: the connections that have yet to be closed, by id; read-only.
     """
 
@@ -44,7 +45,7 @@ class Shedding:
         self._without_loading: set[int] = set()
 
     def set_obstacle(self, obstacle: str) -> None:
-        """Begins with the first obstacle, and keeps all connections when there is none any more."""
+        """Starts shedding when an obstacle appears, and stops when there is none any more."""
         if bool(obstacle) != bool(self.obstacle):
             self.leaving = self._connections.copy() if obstacle else {}
             self._without_loading = set(self.leaving)

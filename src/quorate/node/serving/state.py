@@ -12,11 +12,11 @@ class ServingState:
     """What keeps one node from serving. Only the node and its `ServingWatch` set the attributes.
 
     Args:
-        data_id: of its data directory.
+        data_id: identifies the node's data directory.
 
     Attributes:
         quarantine: why its state may be wrong; None if nothing suggests that.
-        was_removed: whether it was removed from the cluster for good.
+        was_removed: whether it was removed from the cluster permanently.
         is_unconfirmed: whether reads through it time out.
         is_healing_ordered: whether the driver has to end the node, and to set its files aside.
     """
@@ -30,7 +30,7 @@ class ServingState:
 
     @property
     def obstacle(self) -> str:
-        """See `NodeStatus`."""
+        """Why the node cannot serve, as `NodeStatus` reports it; empty if it can."""
         if self.quarantine is not None:
             return "quarantined"
         if self.was_removed:

@@ -1,9 +1,9 @@
-"""Finds out that a node has been unable to serve for longer than an election explains.
+"""Detects that a node has been unable to serve for longer than an election explains.
 
-A known leader proves nothing: the node's own messages may be lost, or it may be far behind. So one
-test decides, a linearizable read. It is only made after a time of doubt, in which the node had no
-leader or no state, or a request waited. If it takes too long, the node is unconfirmed until the
-read succeeds.
+A known leader proves nothing: the node's own messages may be lost, or it may be far behind. So a
+probe decides: a linearizable read. It is made only after the node has had no leader or no state for
+a while, or a request has waited. If the probe takes too long, the node is unconfirmed until the
+probe succeeds.
 """
 
 from typing import Final
@@ -15,7 +15,7 @@ from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 
 PROBE_TICKET: Final = 0
-"""Of the read. The tickets of `PendingRequests` are positive."""
+"""The ticket of the probe. The tickets of `PendingRequests` are positive."""
 CHECK_PERIOD_US: Final = 100_000
 ELECTION_TIMEOUTS: Final = 4
 """An election can take this many: up to two until it begins, and two more after a split vote."""
@@ -27,8 +27,6 @@ class ServingWatch:
     Args:
         replica: makes the read.
         state: gets `is_unconfirmed`.
-        command_timeout_us: of the node.
-        election_timeout_us: of the node.
 
     Attributes:
         is_probing: whether the read is under way, so that `take_reports` is needed; read-only.
@@ -49,7 +47,7 @@ class ServingWatch:
         self.deadline: int | None = None
         self._replica = replica
         self._state = state
-        self._patience_us = max(command_timeout_us, ELECTION_TIMEOUTS * election_timeout_us)
+        self._timeout_us = max(command_timeout_us, ELECTION_TIMEOUTS * election_timeout_us)
         self._probe_us = command_timeout_us // 2  # before a request times out and ends the doubt
         self._doubted_at: int | None = None
         self._served_at = 0
@@ -66,9 +64,9 @@ class ServingWatch:
         was_probing = self.is_probing
         if self._state.is_unconfirmed:
             self.deadline = None
-        elif self._only_waits(now):
+        elif self._is_merely_busy(now):
             self._served_at, self._doubted_at, self.deadline = now, None, None
-            self._fails_at = now + self._patience_us
+            self._fails_at = now + self._timeout_us
         elif not self.is_probing:
             self._probe_if_due(now, waiting_since)
         else:
@@ -86,7 +84,7 @@ class ServingWatch:
             self._served_at = self.check_at = now
         elif any(isinstance(report, Completed | ReadAnswered | ReadReady) for report in others):
             # The node is slow, but serves: the read gets as much time as a client's.
-            self._fails_at = max(self._fails_at, self._probed_at + self._patience_us)
+            self._fails_at = max(self._fails_at, self._probed_at + self._timeout_us)
         return others
 
     def _probe_if_due(self, now: int, waiting_since: int | None) -> None:
@@ -102,7 +100,7 @@ class ServingWatch:
             self._replica.read(PROBE_TICKET, None)
             self.is_probing, self._probed_at = True, now
             # After a pause of the process the doubt is old, and the read still needs its time.
-            self._fails_at = max(since + self._patience_us, now + self._patience_us // 3)
+            self._fails_at = max(since + self._timeout_us, now + self._timeout_us // 3)
             self.deadline = self._fails_at
 
     @property
@@ -111,7 +109,7 @@ class ServingWatch:
         lacks_state = raft.snapshot_is_lost or raft.receiving is not None
         return raft.leader is None or lacks_state or self._replica.is_restoring
 
-    def _only_waits(self, now: int) -> bool:
+    def _is_merely_busy(self, now: int) -> bool:
         """Whether a long command or a large value delays everything, as on any other node."""
         replica = self._replica
         if replica.is_working(now) or replica.raft.handles_large_entry:

@@ -1,4 +1,4 @@
-"""Sends the replies of each turn, and reports to the node how far slow readers have come.
+"""Sends the replies of each turn, and reports the progress of slow readers to the node.
 
 Large replies are sent only within a time budget. The rest waits for the next turn, so that no flood
 of replies keeps a node from its peers for an election timeout.
@@ -50,8 +50,8 @@ class _Delayed:
     """Replies that wait for the next turn, because the first of them is large.
 
     Attributes:
-        replies: in order.
-        end: ends the connection after them, if it is to end.
+        replies: the replies, in order.
+        end: if set, closes the connection after the replies.
     """
 
     replies: list[bytes] = field(default_factory=list)
@@ -85,7 +85,7 @@ class ClientOutput:
         """Sends replies, large ones only as long as there is time.
 
         To the node, delayed replies look like those that a client's socket has not taken. The list
-        is emptied on the way, since many large replies take up much memory.
+        is emptied during the call, since many large replies take up much memory.
         """
         until = now + REPLY_TIME_US
         for connection in list(self.delayed):

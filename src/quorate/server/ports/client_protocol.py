@@ -1,4 +1,4 @@
-"""One client's socket: passes its input to `Clients`, and ends the connection in good order."""
+"""One client's socket: passes its input to `Clients`, and closes the connection gracefully."""
 
 import asyncio
 import ssl
@@ -25,9 +25,9 @@ class ClientProtocol(asyncio.BufferedProtocol):
     """Passes a client's input to `Clients`, which sends the replies.
 
     Args:
-        clients: of the node.
-        space: for input that the node cannot take yet.
-        tls: of this connection, after its handshake; None for plain text.
+        clients: handles the input of all clients of the node.
+        space: buffers input that the node cannot take yet.
+        tls: the session of this connection, after its handshake; None for plain text.
     """
 
     def __init__(self, clients: Clients, space: SpoolSpace, tls: TlsSession | None = None) -> None:
@@ -129,7 +129,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._clients.data(self._connection, len(data))
 
     def eof_received(self) -> bool:
-        """Has pending commands answered before the connection is closed: the client may still read.
+        """Keeps the connection open until pending commands are answered: the client may read.
 
         Returns:
             True, or else the transport would close at once.
@@ -167,7 +167,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._clients.refuse_rest(self._connection, address)
 
     def resume_writing(self) -> None:
-        """Goes on writing, and reports what is still unsent."""
+        """Resumes writing, and reports what is still unsent."""
         if self._read_ahead is not None:
             self._read_ahead.replies_moved()
         self._replies.resume()
@@ -181,7 +181,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._replies.drop()
         self._clients.lost(self._connection)
 
-    # ------------------------------------------------------------------ what to do with it
+    # ------------------------------------------------------------------ actions
 
     def send(self, data: bytes) -> None:
         """Sends replies."""
@@ -240,7 +240,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
-        """Goes on reading from the client."""
+        """Resumes reading from the client."""
         self._is_reading_paused = False
         if self._tls is not None and self._tls.has_ended:
             asyncio.get_running_loop().call_soon(self._end_input)

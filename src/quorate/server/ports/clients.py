@@ -45,7 +45,6 @@ class Clients:
     """All clients of one node.
 
     Args:
-        gateway: of the node.
         on_data: called when a client has sent something.
         on_event: called when another turn is needed for a different reason.
     """
@@ -77,9 +76,7 @@ class Clients:
     def connected(self, client: ClientConnection, addresses: tuple[str, str] = ("", "")) -> int:
         """Adds a client; returns the id of its connection.
 
-        Args:
-            client: the client.
-            addresses: its own, and the one that it has connected to.
+        `addresses` are the client's address, and the local address that it connected to.
         """
         connection = self._gateway.open_connection(addresses, monotonic_us())
         self._clients[connection] = client
@@ -140,7 +137,7 @@ class Clients:
             self._spooling.discard(connection)
 
     def refuse_rest(self, connection: int, address: str) -> None:
-        """Answers each command of a client that the node has not got yet with an error."""
+        """Answers with an error each command of a client that has not reached the node yet."""
         if connection in self._refused or self._is_leaving:
             return
         parser, now = self._gateway.take_parser(connection), monotonic_us()
@@ -175,7 +172,7 @@ class Clients:
 
     @property
     def has_unprocessed_data(self) -> bool:
-        """Whether data was read from clients that the node did not get yet."""
+        """Whether data was read from clients that has not reached the node yet."""
         return bool(self._unprocessed)
 
     def begin_turn(self) -> None:

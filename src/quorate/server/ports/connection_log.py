@@ -3,7 +3,7 @@
 import logging
 
 LOG_PERIOD_S = 60.0
-"""A refused node or client connects again and again: this is logged once in this time."""
+"""A refused node or client keeps reconnecting, so each line is logged once in this period."""
 MAX_LINES_PER_PERIOD = 100
 """Further different lines in that time are not logged."""
 
@@ -18,7 +18,7 @@ class ConnectionLog:
         self._logged: dict[tuple[str, str], float] = {}  # the oldest first
 
     def warn(self, address: tuple[str, int], text: str, now_s: float) -> None:
-        """Logs one line, unless this text was logged of this host within the last period.
+        """Logs one line, unless this text was logged for this host within the last period.
 
         Args:
             address: host and port of the other end. With each connection the port changes.

@@ -2,8 +2,8 @@
 
 A handshake can take milliseconds of computing, and any machine can ask for one. So handshakes are
 computed in another thread, where OpenSSL runs without Python's lock. They get a share of one
-processor, in which the addresses take turns. When too many are pending, the address with the most
-loses its oldest. A flood therefore mainly delays itself.
+processor, in which the addresses take turns. When too many handshakes are pending, the oldest one
+of the busiest address is dropped. A flood therefore mainly delays itself.
 
 The first byte distinguishes TLS from plain text. Then the port's protocol gets the transport.
 """
@@ -24,9 +24,9 @@ from quorate.server.process.setup import report_failure
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 TLS_TIMEOUT_S = 10.0
-"""From the start of a connection to the end of its handshake."""
+"""The longest time from the start of a connection to the end of its handshake."""
 MAX_HANDSHAKE_BYTES = 128 * 1024
-"""The most that is read of a connection until then."""
+"""The most that is read from a connection during its handshake."""
 TIME_SHARE = 0.5
 """The share of one processor for the handshakes of one port."""
 MAX_CREDIT_US = 200_000
@@ -49,8 +49,8 @@ class Handshakes:
         context: returns the present TLS context.
         successor: makes the protocol for a connection; its argument is None for plain text.
         plain_refusal: the answer to plain text; None if that is accepted.
-        limit: of pending connections.
-        log: for refusals.
+        limit: the most pending connections.
+        log: records the refusals.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class Handshakes:
         self._waiting.discard(handshake)
 
     def enqueue(self, handshake: "_Handshake") -> None:
-        """Has the next step of a handshake made in its turn."""
+        """Queues the next step of a handshake."""
         self._waiting.add(handshake)
         if self._working is None or self._working.done():
             self._working = asyncio.create_task(self._work())
@@ -127,7 +127,7 @@ class Handshakes:
 
 
 def _compute(batch: list["_Handshake"]) -> int:
-    """Returns the processor time that it took, in microseconds."""
+    """Computes one step of each handshake; returns the processor time, in microseconds."""
     began_ns = time.thread_time_ns()
     for handshake in batch:
         handshake.compute_step()
@@ -135,7 +135,7 @@ def _compute(batch: list["_Handshake"]) -> int:
 
 
 class _ByOrigin:
-    """A queue of connections for each address, or network of IPv6."""
+    """A queue of connections for each IPv4 address or IPv6 network."""
 
     def __init__(self) -> None:
         self._queues: dict[str, dict[_Handshake, None]] = {}

@@ -37,7 +37,7 @@ class Listeners:
 
     Attributes:
         sockets: one for each address of the machine.
-        names: host names among the given addresses, which are looked up again and again.
+        names: host names among the given addresses, which are looked up periodically.
     """
 
     def __init__(self) -> None:
@@ -84,19 +84,19 @@ class Listeners:
         while True:
             await asyncio.sleep(FOLLOW_NAMES_S)
             for name in self.names:
-                for place in await _addresses_of(name.host):
-                    if self.accepts(place, name.port):
+                for host_address in await _addresses_of(name.host):
+                    if self.accepts(host_address, name.port):
                         continue
                     # The machine may not have it yet, or too many files are open: try again later.
                     with contextlib.suppress(OSError):
-                        await self._accept_at(place, name.port, protocol)
-                        new = _shown(place.text, name.port)
+                        await self._accept_at(host_address, name.port, protocol)
+                        new = _shown(host_address.text, name.port)
                         log.info("%s leads elsewhere now: listening on %s too", name.host, new)
 
     async def _accept_at(
-        self, place: HostAddress, port: int, protocol: Callable[[], asyncio.BaseProtocol]
+        self, host_address: HostAddress, port: int, protocol: Callable[[], asyncio.BaseProtocol]
     ) -> None:
-        listening = _listening(place, port)
+        listening = _listening(host_address, port)
         try:
             await self._accept(listening, protocol)
         except BaseException:
@@ -120,7 +120,7 @@ async def listen(addresses: Sequence[str], *, kind: str) -> Listeners:
     Args:
         addresses: `HOST:PORT`; a host may be a name. `0.0.0.0` stands for all IPv4 addresses of
             the machine, `[::]` for those of both families.
-        kind: `client`, `peer` or `http`, for errors.
+        kind: names the port in errors: `client`, `peer` or `http`.
 
     Raises:
         CannotListenError: one of them cannot be used.
@@ -154,18 +154,20 @@ async def _add(address: str, listeners: Listeners, kind: str) -> None:
     if not is_literal(host):
         listeners.names.append(Address(host, port))
     failures: list[tuple[HostAddress, OSError]] = []
-    for place in found.addresses:
-        if not listeners.accepts(place, port):
+    for host_address in found.addresses:
+        if not listeners.accepts(host_address, port):
             try:
-                listeners.sockets.append(_listening(place, port))
+                listeners.sockets.append(_listening(host_address, port))
             except OSError as error:
-                failures.append((place, error))
-    for place, failure in failures:
+                failures.append((host_address, error))
+    for host_address, failure in failures:
         is_elsewhere = failure.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}
         if is_elsewhere and len(failures) < len(found.addresses):
-            log.warning("%s leads to %s too, which this machine does not have", host, place.text)
+            log.warning(
+                "%s leads to %s too, which this machine does not have", host, host_address.text
+            )
             continue
-        shown = _shown(place.text, port)
+        shown = _shown(host_address.text, port)
         leads_there = "" if shown == address else f", which is {shown} here"
         advice = _advice(failure, port, f"--listen-{kind}")
         raise CannotListenError(

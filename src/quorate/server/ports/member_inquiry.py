@@ -34,7 +34,7 @@ async def inquire_when_needed(
 
     Args:
         links: report when a list is needed, and get it.
-        cluster_id: of this node.
+        cluster_id: identifies this node's cluster.
         servers: returns the client addresses of the nodes to ask.
         access: returns how to log in there.
     """

@@ -27,14 +27,13 @@ log = logging.getLogger("quorate")
 
 
 class NodeTls:
-    """The present TLS contexts of one node. Open connections keep those of their start.
+    """The present TLS contexts of one node. An open connection keeps its original context.
 
     Raises:
         CertificateError: the files cannot be used.
 
     Attributes:
-        settings: as given.
-        contexts: for new connections.
+        contexts: what new connections use.
         problem: why the files cannot be used as they are now; empty if they can.
     """
 
@@ -68,7 +67,7 @@ class NodeTls:
         return self.contexts.statuses
 
     def set_cluster(self, cluster_id: str) -> None:
-        """Requires of this certificate and of later ones that they prove the node in this cluster.
+        """Requires the current certificate and later ones to identify the node in this cluster.
 
         Raises:
             CertificateError: the present one does not.
@@ -82,7 +81,7 @@ class NodeTls:
         self._watching.add_done_callback(report_failure)
 
     def reload(self) -> None:
-        """Has the files read at once, even if they have not changed."""
+        """Reloads the files at once, even if they have not changed."""
         self._is_reload_due.set()
 
     def close(self) -> None:

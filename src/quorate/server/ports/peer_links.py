@@ -55,12 +55,12 @@ FIRST_BACKOFF_S = 0.05
 LONGEST_BACKOFF_S = 1.0
 """The longest pause after any number of failed attempts."""
 DISMISSAL_S = 1.0
-"""A removed node gets answers for this time to what it had sent before it knew."""
+"""For this time, a removed node still gets answers to messages sent before it was dismissed."""
 _NEEDS_TLS = "it accepts only TLS: give this node a certificate, and --tls-mode prefer or require"
 
 
-class Listener(Protocol):
-    """Receives messages and news of links: the driver."""
+class LinkListener(Protocol):
+    """Receives messages and changes of links. The driver implements it."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
         """Handles messages from another node."""
@@ -69,7 +69,7 @@ class Listener(Protocol):
         """Handles a connection that was made or was lost, in either direction."""
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        """Handles the start or the end of a large message's way to another node."""
+        """Handles the start or the end of the transfer of a large message to another node."""
 
     def sign_of_life(self, peer: NodeId) -> None:
         """Handles the delivery of a part of a large message, in either direction."""
@@ -81,7 +81,7 @@ class Listener(Protocol):
         """Handles the loss of the link to another node, or a failed attempt to open one."""
 
     def peer_announced(self, hello: Hello) -> None:
-        """Handles what another node has just said of itself."""
+        """Handles the hello that another node has just sent."""
 
     def peer_identified(self, peer: NodeId, data_id: str) -> None:
         """Handles the identity of a member's data directory."""
@@ -97,20 +97,20 @@ class PeerLinks:
     """All connections of one node to and from the others.
 
     Args:
-        hello: what this node says of itself; `to` and `member_since` are filled in.
+        hello: introduces this node; `to` and `member_since` are filled in.
         membership: the members, as this node knows them.
         store: remembers the origin, and the data directories of other nodes.
-        founding: see `PeerAdmission`.
-        rng: for the pauses between attempts to connect.
-        given_addresses: where other nodes may listen besides, by the operator.
+        founding: passed on to `PeerAdmission`.
+        rng: draws the pauses between attempts to connect.
+        given_addresses: further addresses of other nodes, given by the operator.
         connect_address: where to connect so as to reach a listener's address; by default, there.
         on_failure: called with an error of the store, after which this node must not go on. By
             default the event loop reports it.
-        tls: of this node; None for plain text.
+        tls: this node's TLS contexts; None for plain text.
 
     Attributes:
         has_unknown_host: set when a certificate was refused that a newer members' list may fit.
-        on_clock_message: handles those messages; by default they are ignored.
+        on_clock_message: handles messages about clocks; by default they are ignored.
     """
 
     def __init__(
@@ -140,7 +140,7 @@ class PeerLinks:
         self._rng = rng
         self._connect_address = connect_address
         self._on_failure = on_failure
-        self._listener: Listener
+        self._listener: LinkListener
         self._open: set[PeerProtocol] = set()  # incoming
         self._connecting: dict[NodeId, asyncio.Task[None]] = {}
         self._retry_now: dict[NodeId, asyncio.Event] = {}
@@ -156,7 +156,7 @@ class PeerLinks:
                 log=self._peer_log,
             )
 
-    def start(self, listener: Listener) -> None:
+    def start(self, listener: LinkListener) -> None:
         """Connects to the other nodes. Only then may they connect to this one."""
         self._listener = listener
         self._admission.start(monotonic_us())
@@ -178,17 +178,17 @@ class PeerLinks:
         return protocol
 
     def level_raised(self, level: int) -> None:
-        """See `PeerAdmission`."""
+        """Reports a rise of the cluster's feature level to `PeerAdmission`."""
         self._admission.level_raised(level, monotonic_us())
         self._carry_out_decisions()
 
     def log_begun(self) -> None:
-        """See `PeerAdmission`."""
+        """Reports the node's first entry or snapshot to `PeerAdmission`."""
         self._admission.log_begun()
         self._carry_out_decisions()
 
     def review_founding(self, *, has_waited: bool) -> None:
-        """See `PeerAdmission`."""
+        """Has `PeerAdmission` check the founding of the cluster again."""
         self._admission.review_founding(monotonic_us(), has_waited=has_waited)
         self._carry_out_decisions()
 
@@ -198,11 +198,11 @@ class PeerLinks:
         self._carry_out_decisions()
 
     def members_reported(self, addresses: Mapping[NodeId, str], index: int) -> None:
-        """See `PeerAdmission`."""
+        """Reports to `PeerAdmission` the members that another node has listed."""
         self._admission.members_reported(addresses, index)
 
     def end_revoked_links(self) -> None:
-        """Ends the links with nodes that have shown a certificate which is revoked by now."""
+        """Ends the links with nodes that presented a certificate which has since been revoked."""
         assert self._tls is not None
         for link in [*self._open, *self.outgoing()]:
             if link.certificate and link.certificate.serial in self._tls.contexts.revoked:
@@ -273,7 +273,7 @@ class PeerLinks:
         self.on_clock_message(protocol, message)
 
     def carrying_changed(self, protocol: PeerProtocol) -> None:
-        """Passes on the start or the end of a large message's way."""
+        """Reports the start or the end of the transfer of a large message."""
         assert protocol.peer is not None
         if self._admission.outgoing(protocol.peer) is protocol:
             self._listener.link_carries(protocol.peer, is_carrying=protocol.is_carrying)
@@ -382,7 +382,7 @@ class PeerLinks:
         except OSError as error:
             failure = error.strerror or str(error)
             if self._admission.incoming(peer) is not None:
-                # Such as where Debian's /etc/hosts leads the machine's own name to 127.0.1.1.
+                # For example, Debian's /etc/hosts resolves the machine's own name to 127.0.1.1.
                 failure += (
                     f", though node {peer} is connected to this node: it listens elsewhere, as its "
                     "log says, or a firewall is between"

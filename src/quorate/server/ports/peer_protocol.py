@@ -22,7 +22,7 @@ from quorate.wire.peer_link import PeerConnection
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 HANDSHAKE_TIMEOUT_S = 5.0
-"""A connection is aborted if it takes longer to be made, or until the other side's hello."""
+"""The timeout for connecting, and then again for the other side's hello."""
 MAX_UNSENT_BYTES = 2 * LARGEST_REQUEST_BYTES
 """Messages are dropped while a link has more than this to send.
 
@@ -50,10 +50,10 @@ class LinkOwner(Protocol):
         """Handles messages; none if a part of a large one was delivered, in either direction."""
 
     def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
-        """Handles a question about this node's clock, or an answer about the other's."""
+        """Handles a request for this node's clock, or the other node's reply with its own."""
 
     def carrying_changed(self, protocol: "PeerProtocol") -> None:
-        """Handles the start or the end of a large message's way to the other side."""
+        """Handles the start or the end of the transfer of a large message to the other side."""
 
     def refused(self, protocol: "PeerProtocol", error: PeerRefusedError) -> None:
         """Handles a refusal of the other side."""
@@ -73,7 +73,7 @@ class PeerProtocol(asyncio.Protocol):
 
     Attributes:
         peer: the node at the other end, once it is accepted.
-        certificate: of that node, once it proves the node.
+        certificate: the other node's certificate, once it is verified.
         failure: why the connection was refused or aborted, if it was.
         is_refused: one side does not accept the other.
         is_carrying: a large message to the other side is on its way.
@@ -204,7 +204,7 @@ class PeerProtocol(asyncio.Protocol):
 
     def _deliver(self, messages: list[PeerMessage]) -> None:
         assert self.peer is not None
-        # Mostly there are small messages and nothing else, and then this is not due.
+        # Mostly there are small messages and nothing else, and then this can be skipped.
         if self.is_carrying or self._connection.owes_receipt or not messages:
             output = self._connection.take_output(monotonic_us())
             if output:
@@ -220,12 +220,12 @@ class PeerProtocol(asyncio.Protocol):
     def _fail(self, error: PeerProtocolError) -> None:
         self.is_refused = isinstance(error, PeerRefusedError)
         self.abort(str(error))
-        # A refusal can end this node for ever, so that of an unknown caller does not count.
+        # A refusal can stop this node permanently, so one from an unknown caller is ignored.
         is_known = self.mine.to is not None or self.peer is not None
         if isinstance(error, PeerRefusedError) and is_known:
             self._owner.refused(self, error)
 
-    # ------------------------------------------------------------------ what to do with it
+    # ------------------------------------------------------------------ actions
 
     def accept(self) -> None:
         """Lets messages pass, after this node's hello if the other one has connected."""

@@ -1,9 +1,9 @@
-"""Goes on reading from a client that sends a whole pipeline before it reads any reply.
+"""Keeps reading from a client that sends a whole pipeline before it reads any reply.
 
-The node takes no more requests from a client that has unread replies, and such a client reads none
-before it has sent all. So both would wait for ever, or the client would time out and send its
-writes again. Its input goes into a spool instead, from which the node gets it when the client
-reads. A client that does read is slowed down by its socket as usual.
+The node takes no more requests from a client that has unread replies, and such a client reads no
+reply before it has sent everything. So both would wait for ever, or the client would time out and
+send its writes again. Its input goes into a spool instead, from which the node gets it when the
+client reads. A client that does read is slowed down by its socket as usual.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ REFUSE_AFTER_S = 1.0
 EXCUSED_S = 10.0
 """For this time, sending counts as progress of such a client. Others may need its replies' memory.
 
-The time begins again whenever the node is slower than the client, until the spool has overflowed.
+The time restarts whenever the node is slower than the client, until the spool has overflowed.
 """
 
 
@@ -28,13 +28,11 @@ class ReadAhead:
     """Decides whether the socket of one client is read, once the client has left replies unread.
 
     Args:
-        transport: of the client.
-        clients: of the node.
-        connection: its id.
-        space: for the spool.
+        connection: the id of the client's connection.
+        space: the memory and the file that all spools share.
         is_node_ready: whether the node takes input of this client.
         pass_on: gives input to the node.
-        on_drained: called when the node has got all input, and would take more.
+        on_drained: called when the node has received all input, and would take more.
         on_overflow: called when the client has waited for room too long.
     """
 
@@ -90,7 +88,7 @@ class ReadAhead:
             self._loop.call_soon(self._regulate)
 
     def end_input(self) -> None:
-        """Reads the socket no more, because the client has ended its stream."""
+        """Stops reading the socket, because the client has ended its stream."""
         self._has_input_ended = True
         self._cancel_refusal()
 

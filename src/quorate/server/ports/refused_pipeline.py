@@ -1,7 +1,7 @@
 """The rest of a pipeline for which the spool has no room: an error for each of its commands.
 
 With fewer replies than commands, a client would take the end of the connection for a failure, and
-send the whole pipeline again. The connection cannot go on either: the refused commands may have
+send the whole pipeline again. The connection cannot continue either: the refused commands may have
 been meant to begin a transaction or to choose a database.
 """
 
@@ -23,10 +23,10 @@ class RefusedPipeline:
     """Counts the commands in a client's input, and answers them.
 
     Args:
-        parser: has got the client's earlier input.
+        parser: has read the client's earlier input.
 
     Attributes:
-        due_at: since when all earlier commands have their replies; None before that.
+        due_at: when the last earlier command was answered; None before that.
         has_ended: whether the last error was taken; read-only.
     """
 
@@ -39,7 +39,7 @@ class RefusedPipeline:
 
     @property
     def missing_bytes(self) -> int:
-        """See `RequestParser.missing_bytes`."""
+        """How many bytes the client has yet to send of a long argument."""
         return self._parser.missing_bytes
 
     def receive(self, data: bytes, now: int) -> None:
@@ -57,7 +57,7 @@ class RefusedPipeline:
 
         Args:
             now: the present time.
-            has_input: whether input was read that `receive` has not got yet.
+            has_input: whether input was read that has not reached `receive` yet.
         """
         if self.due_at is None:
             return b""

@@ -18,7 +18,7 @@ class RelayClient:
     """Sends each command over a connection of its own, with the login of its client.
 
     Args:
-        tls: of this node; None for plain text.
+        tls: this node's TLS contexts; None for plain text.
         on_reply: gets the ticket of each command and its reply, or an error in its place.
     """
 

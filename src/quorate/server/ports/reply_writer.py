@@ -24,7 +24,7 @@ class ReplyWriter:
 
     Args:
         transport: has to report when it is full, with a high-water mark of 0, and when it is empty.
-        tls: encrypts each piece when the transport gets it. Nothing goes past the transport then.
+        tls: encrypts each piece when the transport gets it. No write bypasses the transport then.
     """
 
     def __init__(self, transport: asyncio.Transport, tls: TlsSession | None = None) -> None:
@@ -37,7 +37,7 @@ class ReplyWriter:
         self._pieces: deque[bytes] = deque()
         self._uncut: list[memoryview] = []  # behind the pieces; an empty deque takes 700 bytes
         self._is_cut_scheduled = False
-        self._waiting_bytes = 0  # of both; 0 unless it is paused
+        self._waiting_bytes = 0  # in pieces and uncut; 0 unless writing is paused
         self._is_paused = False
         self._end: Callable[[], None] | None = None
 
@@ -74,7 +74,7 @@ class ReplyWriter:
         self._is_paused = True
 
     def resume(self) -> None:
-        """Goes on writing: the transport is empty."""
+        """Resumes writing: the transport is empty."""
         self._is_paused = False
         self._give_waiting()
         if self._end is not None and not self._waiting_bytes:
@@ -113,7 +113,7 @@ class ReplyWriter:
         return bytes(rest[:PIECE_BYTES])
 
     def _write_at_once(self, data: memoryview) -> int:
-        """Writes to the socket, past the empty transport; returns how many bytes it has taken."""
+        """Writes directly to the socket while the transport is empty; returns the bytes written."""
         if self._descriptor is None:
             return 0
         try:

@@ -23,9 +23,9 @@ BLOCK_BYTES = 256 * 1024
 LEAST_READ_BYTES = 16 * 1024
 """Without room in memory, this much is read from the file at a time."""
 LOG_RESERVE_BYTES = 256 * 1024 * 1024
-"""Space that stays free for the log, beside that for a snapshot."""
+"""Space that stays free for the log, in addition to the space for a snapshot."""
 _GROWTH_BYTES = 8 * 1024 * 1024
-"""The free space is looked at whenever the file has grown by this much."""
+"""The free space is checked whenever the file has grown by this much."""
 
 
 class _File:
@@ -70,9 +70,9 @@ class _Block:
     """A part of one client's input.
 
     Attributes:
-        size: in bytes.
+        size: its length in bytes.
         data: None while it is only in the file.
-        place: its number in the file, if it has one.
+        place: its block number in the file, if it has one.
         taken: how many of its bytes were taken out.
         is_busy: the thread writes or reads it.
         is_dropped: it is no longer needed.
@@ -90,14 +90,14 @@ class SpoolSpace:
     """The memory and the file of all spools of a node.
 
     Args:
-        directory: for the file.
-        limits: of the node.
+        directory: where the file is created.
+        limits: bound the memory and the file.
         on_failure: called if the file cannot be read.
 
     Attributes:
-        memory_bytes: of input that is in memory.
+        memory_bytes: the size of the input that is in memory.
         filling: the spools of the clients that do not read.
-        unflushed: the spools with input that fills no block.
+        unflushed: the spools with input that does not fill a block yet.
     """
 
     def __init__(
@@ -126,7 +126,7 @@ class SpoolSpace:
         return self._max_memory_bytes // 2 // max(1, len(self.filling))
 
     def wait_for_room(self, wake: Callable[[], None]) -> None:
-        """Has `wake` called once, when there may be room again."""
+        """Calls `wake` once, when there may be room again."""
         self._waiting.add(wake)
         self._make_room()
 
@@ -217,7 +217,7 @@ class Spool:
     """The input of one client, first in, first out.
 
     Args:
-        space: of the node.
+        space: the memory and the file that all spools share.
         on_loaded: called when `take` has data again, after it had none because of the file.
     """
 
@@ -240,7 +240,7 @@ class Spool:
             self._space.unflushed.add(self)
 
     def flush(self) -> None:
-        """Lets the newest input go to the file, although it fills no block."""
+        """Lets the newest input go to the file, although it does not fill a block."""
         self._space.store(self._end_block())
 
     def _end_block(self) -> _Block:
