@@ -85,19 +85,19 @@ def main():
         with under_load(cluster.address(leader)):
             browser.driver.get(page)
             time.sleep(CHARTED_S)
-            take(browser, "page-light")
-            take(browser, "page-dark", scheme="dark")
+            take(browser, "console-light")
+            take(browser, "console-dark", scheme="dark")
             cluster.kill(cluster.followers()[0])
             time.sleep(OUTAGE_S)
             browser.find(".badge", "no answer")
-            take(browser, "page-phone", width=390)
+            take(browser, "console-phone", width=390)
             browser.click("nav a", "Members")
             browser.find("td", "leader")
-            take(browser, "page-members")
+            take(browser, "console-members")
         browser.driver.get(f"{page}#keys?prefix=shop:&key=shop:settings")
         browser.find("td", "CHF")
         browser.find(".names a")
-        take(browser, "page-keys", scheme="dark")
+        take(browser, "console-keys", scheme="dark")
 
 
 if __name__ == "__main__":
