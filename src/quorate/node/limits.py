@@ -60,12 +60,12 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
             s.
         sheds_with_loading: whether a node that cannot serve answers `LOADING`
             (`--shed-with-loading`).
-        fitted: limits that `quorate serve` derives from the node's memory. They replace these from
-            feature level 7 on.
-        transaction_commands: commands of one transaction, below feature level 7.
-        max_value_bytes: length of a command of a `ReplicatedMachine`, and of a value at feature
-            level 1 (`--max-value-bytes`).
-        request: size of one request at feature level 1.
+        fitted: limits that `quorate serve` derives from the node's memory. They replace these,
+            except at earlier feature levels.
+        transaction_commands: commands of one transaction; only at earlier feature levels.
+        max_value_bytes: length of a command of a `ReplicatedMachine`, and of a value at the first
+            feature level (`--max-value-bytes`).
+        request: size of one request at the first feature level.
     """
 
     request: RequestLimits = RequestLimits()

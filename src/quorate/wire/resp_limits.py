@@ -64,8 +64,8 @@ class LargeRequestLimits(msgspec.Struct, frozen=True, kw_only=True):
         max_request_bytes: length of all arguments together.
         max_skipped_bytes: length of a refused request that is skipped. A longer one is a protocol
             error, which closes the connection.
-        max_arguments: arguments, including the command's name. From feature level 7 on,
-            `NodeLimits.max_arguments` replaces it.
+        max_arguments: arguments, including the command's name, at earlier feature levels.
+            Otherwise `NodeLimits.max_arguments` replaces it.
     """
 
     max_arguments: int = 100_000

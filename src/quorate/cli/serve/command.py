@@ -265,8 +265,7 @@ class _ServeCommand(click.Command):
     type=WholeNumber(1, LARGEST_VALUE_BYTES),
     default=_LIMITS.max_large_value_bytes,
     envvar="QUORATE_MAX_VALUE_BYTES",
-    help="The longest value that this node accepts in one command; 1048576 at most while the "
-    "cluster has level 1.",
+    help="The longest value that this node accepts in one command.",
 )
 @click.option(
     "--max-spool-bytes",
@@ -283,8 +282,8 @@ class _ServeCommand(click.Command):
     type=Size(),
     envvar="QUORATE_MEMORY",
     help="The memory that this node may use; by default what its cgroup, `ulimit` and the machine "
-    "allow. With little of it, the defaults of --max-raft-state and --archive-hold are lower, "
-    "and from level 7 on those of --max-connections and --max-value-bytes.",
+    "allow. With little of it, the defaults of --max-raft-state, --archive-hold, "
+    "--max-connections and --max-value-bytes are lower.",
 )
 @click.option(
     "--maxmemory",

@@ -93,7 +93,7 @@ class BaseClerk(HandleSource[Mode_co]):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Timed[None]:
-        """Sets `key` to `value`; with `ttl`, the key expires after as many seconds."""
+        """Sets `key` to `value`; with `ttl`, the key expires after that many seconds."""
         return operations.put(key, value, ttl), timeout
 
     @ClerkMethod
@@ -106,7 +106,7 @@ class BaseClerk(HandleSource[Mode_co]):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> Timed[bool]:
-        """Does as `put`, but only if `key` has the value `expected`; returns whether it had.
+        """Like `put`, but only if `key` has the value `expected`; returns whether it wrote.
 
         If `expected` is None, the key must not exist.
         """

@@ -82,7 +82,7 @@ class PlacesHandle(Handle[Mode_co]):
     def near_member(
         self, member: bytes | str, *, radius_m: float, limit: int | None = None
     ) -> Operation[list[Nearby]]:
-        """Does as `near` around a member, which has to exist and is among the results."""
+        """Like `near`, but around a member, which must exist and is among the results."""
         centre = (b"FROMMEMBER", encode("member", member))
         return self._command(each(_nearby), b"GEOSEARCH", *centre, *_search(radius_m, limit))
 

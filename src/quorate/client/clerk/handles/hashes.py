@@ -41,7 +41,7 @@ class HashHandle(Handle[Mode_co]):
 
     @Write
     def update(self, values: ByName[bytes | str]) -> Operation[int]:
-        """Does as `put` for several fields; returns the number of new ones."""
+        """Sets several fields, like `put`; returns the number of new ones."""
         arguments = []
         for field, value in zip(encode_all("field", values), values.values(), strict=True):
             arguments += [field, encode("value", value)]
@@ -54,7 +54,7 @@ class HashHandle(Handle[Mode_co]):
 
     @Write
     def increment_float(self, field: bytes | str, by: float) -> Operation[float]:
-        """Does as `increment` for numbers with a fraction."""
+        """Like `increment`, for floating-point numbers."""
         return self._command(
             double, b"HINCRBYFLOAT", encode("field", field), encode_float("by", by)
         )

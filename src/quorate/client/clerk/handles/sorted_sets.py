@@ -52,7 +52,7 @@ class SortedSetHandle(Handle[Mode_co]):
 
     @Write
     def update(self, scores: ByName[float], *, only_if: Condition | None = None) -> Operation[int]:
-        """Does as `put` for several members; returns how many were added or changed."""
+        """Sets several scores, like `put`; returns how many were added or changed."""
         return self._command(integer, b"ZADD", *_scores(scores, only_if))
 
     @Write

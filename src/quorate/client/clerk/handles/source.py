@@ -33,13 +33,13 @@ class HandleSource(Generic[Mode_co]):
         return SortedSetHandle(key, self._mode(timeout))
 
     def places(self, key: bytes | str, *, timeout: float | None = None) -> PlacesHandle[Mode_co]:
-        """Returns a handle of the places in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the geo index in `key`; `timeout` is for each of its calls."""
         return PlacesHandle(key, self._mode(timeout))
 
     def distinct(
         self, key: bytes | str, *, timeout: float | None = None
     ) -> DistinctHandle[Mode_co]:
-        """Returns a handle of the distinct count in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the HyperLogLog in `key`; `timeout` is for each of its calls."""
         return DistinctHandle(key, self._mode(timeout))
 
     def _mode(self, timeout: float | None) -> Mode_co:
