@@ -1,7 +1,8 @@
 """Proposes the `maxmemory` of a cluster for which `CONFIG SET` has chosen none.
 
-The leader of a new cluster proposes what the smallest voter survives. That write is the first of
-the cluster: every other one needs a session, and the leader opens its own before any other.
+The leader of a new cluster proposes the largest limit that is safe for the voter with the least
+memory. That write is the first of the cluster: every other one needs a session, and the leader
+opens its own before any other.
 """
 
 from collections.abc import Callable
@@ -30,12 +31,12 @@ class DefaultLimit:
     """Decides once, when this node first leads, and repeats its write until that is answered.
 
     Args:
-        raft: of this node.
-        gateway: carries the write.
-        identity: of the data directory.
-        settings: of this node.
-        memory_bytes: what its process may use; 0 if that is not known.
-        measure: describes the data.
+        raft: this node's Raft state.
+        gateway: submits the write.
+        identity: the identity stored in the node's data directory.
+        settings: this node's settings.
+        memory_bytes: the memory that the process may use; 0 if that is not known.
+        measure: returns the statistics of the data.
 
     Attributes:
         is_settled: whether `advance` has nothing to do; read-only.
@@ -68,7 +69,7 @@ class DefaultLimit:
         self.is_settled = self._has_decided
 
     def announced(self, node: NodeId, memory_bytes: int) -> None:
-        """Notes the memory of another node. A founder that starts late may lower the limit."""
+        """Records the memory of another node. A founder that starts late may lower the limit."""
         is_late = node in self._founders and node not in self._memories
         if self._raft.configuration.member(node) is not None:
             self._memories[node] = memory_bytes
@@ -117,7 +118,7 @@ class DefaultLimit:
 
     @property
     def _safe_limit(self) -> int:
-        """What the smallest voter survives, of those that have told their memory."""
+        """The largest limit that is safe for every voter that has announced its memory."""
         known = (self._memories.get(voter.id) for voter in self._raft.configuration.voters)
         return MemoryPlan(
             min(filter(None, known), default=self._memories[self._raft.me])

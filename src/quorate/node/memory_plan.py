@@ -1,7 +1,7 @@
 """How a node divides its memory among data, log and buffers (docs/operate/deploy/sizing.md).
 
 Each part gets a share of what the empty process leaves, and no more than its usual limit. The
-shares add up to far less than the whole, because most bytes are there more than once: data while a
+shares add up to far less than the whole, because most bytes exist in several copies: data while a
 snapshot is taken or installed, a request on its way to the log, a reply while it is encoded.
 """
 
@@ -14,23 +14,23 @@ from quorate.node.settings import NodeSettings
 from quorate.wire.resp_limits import MIB
 
 LEAST_MEMORY_BYTES = 96 * MIB
-"""A node with less has the limits of one with this much."""
+"""A node with less memory gets the same limits as one with this much."""
 _EMPTY_NODE_BYTES = 48 * MIB
 _AMPLE_BYTES = 1024 * MIB
 """What log and buffers take when all of them have their usual limits."""
 _LARGEST_REPLY_BYTES = 512 * MIB
 _BUSY_CLIENTS = 256
-"""Each client may have one short request beyond the limit on all requests: this many at a time."""
+"""How many clients are assumed to have one short request beyond the node's limit at once."""
 _CONNECTION_BYTES = 10_000
 _ARGUMENT_BYTES = 112
 """What a short argument of a request takes in its two copies."""
 
 
 class MemoryPlan:
-    """The shares of a node.
+    """The share of a node's memory that each part gets.
 
     Args:
-        memory_bytes: what its process may use.
+        memory_bytes: the memory that the process may use.
     """
 
     def __init__(self, memory_bytes: int) -> None:
@@ -38,7 +38,7 @@ class MemoryPlan:
 
     @property
     def max_memory(self) -> int:
-        """The limit on the data that the node survives, in whole MiB."""
+        """The largest `maxmemory` that is safe for the node, in whole MiB."""
         return max(self._shared // 5, (self._shared - _AMPLE_BYTES) * 2 // 5) // MIB * MIB
 
     @property
@@ -60,7 +60,7 @@ class MemoryPlan:
         """Returns the settings with adjusted buffers and limits for clients.
 
         Args:
-            settings: of a node with plenty of memory.
+            settings: the settings for a node with plenty of memory.
             given: the options that the operator has set; they stay as they are.
         """
         raft, replica, snapshots = settings.raft, settings.replica, settings.snapshots
@@ -89,7 +89,7 @@ class MemoryPlan:
         )
 
     def _fit_limits(self, limits: NodeLimits, buffer: int, given: Container[str]) -> NodeLimits:
-        """Lowers at every level what only slows clients down, and the rest from level 7 on."""
+        """Lowers the limits that only throttle clients, and from level 7 on all others too."""
         unchecked = self._shared // 3 // _BUSY_CLIENTS
         limits = replace(
             limits,

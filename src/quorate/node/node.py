@@ -1,9 +1,9 @@
-"""A whole server without I/O: a replica of the key/value table, and the gateway for its clients.
+"""A whole node without I/O: a replica of the key/value table, and the gateway for its clients.
 
 A driver feeds the parts and drains the node:
 
-- `replica` gets messages of other servers, completed writes and snapshots;
-- `gateway` gets connections and the bytes of clients;
+- `replica` receives messages from other nodes, completed writes and snapshots;
+- `gateway` receives connections and the bytes of clients;
 - `take_urgent` and `take_ready` return what the driver has to do.
 
 The same code runs on real sockets and disks (`server.driver`) and in the simulator.
@@ -54,23 +54,23 @@ _REQUEST_IDS_PER_BOOT = 1 << 40
 
 
 class Node:
-    """One server of the key/value service.
+    """One node of the key/value service.
 
     Args:
-        identity: of its data directory.
+        identity: the identity stored in the node's data directory.
         durable: what its disk holds.
-        settings: of this node.
-        info: what `status` reports besides.
-        rng: for election timeouts.
-        now: microseconds of a monotonic clock.
+        settings: this node's settings.
+        info: facts about the process and its machine, which `status` reports.
+        rng: randomizes election timeouts.
+        now: monotonic time in microseconds.
         raft_state_bytes: how much Raft state the disk holds.
         service: what the node replicates.
-        users: those that it knew before this start.
-        quarantine: the mark of its data directory, if that has one.
+        users: the users that the node knew before this start.
+        quarantine: the quarantine mark in its data directory, if there is one.
         timer: decides where the slices of long commands end. Without one, they do not pause.
 
     Attributes:
-        replica: this server's copy of the table, and Raft.
+        replica: this node's copy of the table, and Raft.
         gateway: the connections of clients.
         members: changes the members of the cluster.
         level: raises the level of the cluster.
@@ -78,7 +78,7 @@ class Node:
         founding: chooses the cluster's origin.
         overview: describes the node.
         meter: measures commands and writes to the log.
-        raft: what this server knows of the cluster; read-only.
+        raft: what this node knows of the cluster; read-only.
     """
 
     def __init__(  # noqa: PLR0913 - keywords with defaults
@@ -124,7 +124,7 @@ class Node:
             self.replica, settings.levels, log=durable.entries, date_ms=info.started_ms, now=now
         )
         self._compared = self.raft.configuration
-        self._compare_clocks(now)  # a single node meets no other
+        self._compare_clocks(now)  # a single node never gets a hello
         election_timeout_us = self._raft_settings.election_timeout_us
         self.comparer = Comparer(self.replica, identity, now)
         self.founding = Founding(identity, self.replica, self.level)
@@ -182,7 +182,7 @@ class Node:
             command_timeout_us=settings.limits.command_timeout_us,
             election_timeout_us=election_timeout_us,
         )
-        # The program around another state machine has no other node to go to.
+        # A program that embeds its own state machine cannot move to another node.
         self._may_shed = service is TABLE and self._raft_settings.forwarding
         self._is_leaving = False
         self._hopeless_at: int | None = None
@@ -200,12 +200,12 @@ class Node:
         return self.replica.state
 
     def peer_announced(self, hello: Hello, date_ms: int, now: int) -> None:
-        """Takes in what another server has just said of itself.
+        """Handles the hello of another node.
 
         Args:
-            hello: its words.
-            date_ms: what this machine's clock shows.
-            now: the present time.
+            hello: what the other node announced.
+            date_ms: this machine's Unix time.
+            now: monotonic time in microseconds.
         """
         self.level.announced(hello.sender, hello.levels)
         self.level.dates.announced(hello, now)
@@ -219,10 +219,10 @@ class Node:
         self._compared = self.raft.configuration
         self.level.dates.compare(now)
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ removal and shutdown
 
     def removed(self) -> None:
-        """Sends clients to other nodes, because this one was removed from the cluster for good.
+        """Sends clients to other nodes, because this one was removed from the cluster permanently.
 
         Clients whose commands are on their way to the leader still get their answers.
         """
@@ -232,11 +232,11 @@ class Node:
     def quarantine(self, cause: str, now: int) -> None:
         """Stops using this node's state for anything but its own snapshots, also after restarts.
 
-        The node goes on voting and storing. Only the first call has an effect.
+        The node keeps voting and storing entries. Only the first call has an effect.
 
         Args:
-            cause: see `Quarantine`.
-            now: the present time.
+            cause: how the node differs from the others.
+            now: monotonic time in microseconds.
         """
         if self._serving.quarantine is None:
             self._unsaved_quarantine = Quarantine(cause, self.overview.info.read_wall_clock_ms())
@@ -249,10 +249,10 @@ class Node:
         self._note_obstacle()
 
     def leave(self) -> None:
-        """Prepares the end of this server.
+        """Prepares this node for shutdown.
 
         From now on clients wait for a new leader no longer than an election takes: the other
-        servers may be ending too.
+        nodes may be shutting down too.
         """
         self._is_leaving = True
         self.gateway.leave()
@@ -283,7 +283,7 @@ class Node:
         """Applies what is committed, serves clients, and returns the work for the driver.
 
         Args:
-            now: microseconds of the monotonic clock.
+            now: monotonic time in microseconds.
             submits: whether to submit the operations of clients; if not, they wait for the next
                 call.
         """
@@ -381,7 +381,7 @@ class Node:
         return self.raft.leader is not None and self._serving.quarantine is None
 
     def _is_hopeless(self, now: int) -> bool:
-        """Whether this server is ending and has had no leader for an election timeout."""
+        """Whether this node is shutting down and has had no leader for an election timeout."""
         if not self._is_leaving or self._has_leader:
             self._hopeless_at = None
             return False
@@ -390,7 +390,7 @@ class Node:
         return now >= self._hopeless_at
 
     def _refusal(self) -> bytes | None:
-        """Returns the answer to requests that this server cannot serve; None if it can."""
+        """Returns the answer to requests that this node cannot serve; None if it can."""
         if self._serving.was_removed:
             return REMOVED
         if self._serving.quarantine is not None:
@@ -409,7 +409,7 @@ def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Quer
 
 
 def _data_ids(data_id: str, *, has_joined: bool) -> frozenset[str] | None:
-    """Returns the data ids by which a member with this node's id is this very node."""
+    """Returns the data ids by which a member with this node's id is this node."""
     if not data_id:
         return None
     # A cluster is started with members whose data ids are not known yet.

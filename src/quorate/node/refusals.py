@@ -1,7 +1,7 @@
 """Refusals at a limit: which limit an error names, and what a node counts and reports.
 
 Libraries swallow such errors, so a program can be stuck at a limit without any sign of it. Errors
-are recognised by their texts, because those are all that is left of them in a stored reply.
+are recognised by their texts, because those are all that a stored reply contains.
 """
 
 import re
@@ -56,7 +56,7 @@ LIMITS = {
     ),
     "other": Limit("exceeds? maximum", "the error names the limit; see docs/reference/limits.md"),
 }
-"""By the names that metrics, log and status show. The first one that matches counts."""
+"""The limits, by the names that metrics, log and status show. The first match wins."""
 
 _SEARCHED_BYTES = 256
 """A script can answer with an error of megabytes."""
@@ -96,15 +96,15 @@ class Refusals:
     """The refusals of one node.
 
     Attributes:
-        by_limit: how many there were; read-only. It has every limit from the start, so that the
-            first refusal shows as an increase.
+        by_limit: the number of refusals at each limit; read-only. It has every limit from the
+            start, so that the first refusal shows as an increase.
     """
 
     def __init__(self) -> None:
         self.reset()
 
     def reset(self) -> None:
-        """Counts from 0 again, and forgets the recent ones."""
+        """Resets the counts, and forgets the recent refusals."""
         self.by_limit = dict.fromkeys(LIMITS, 0)
         self._commands = {limit: _Series() for limit in LIMITS}
         self._connections = _Series()

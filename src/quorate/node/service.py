@@ -1,4 +1,4 @@
-"""What a node replicates: the key/value table, or a state machine of a program."""
+"""What a node replicates: the key/value table, or a program's own state machine."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, cast
@@ -15,16 +15,16 @@ from quorate.replica.state_machine import StateMachine
 
 
 class ServedMachine(StateMachine[Any, Any], Protocol):
-    """A state machine, and all that its node learns of it beside replies."""
+    """A state machine, with the events and statistics that its node needs besides replies."""
 
     def listen(self) -> None:
-        """Keeps events from now on; called before the first entry or section of a snapshot."""
+        """Collects events from now on; called before the first entry or section of a snapshot."""
 
     def take_events(self) -> Sequence[Event]:
         """Returns the events since the last call, in the order of the log."""
 
     def figures(self, *, is_entry_open: bool) -> Figures:
-        """Describes the data as of the last entry that has ended."""
+        """Describes the data as of the last fully applied entry."""
 
 
 def machine_of(state: ReplicatedState[Any, Any]) -> ServedMachine:
@@ -35,8 +35,8 @@ def machine_of(state: ReplicatedState[Any, Any]) -> ServedMachine:
 class Service(msgspec.Struct, frozen=True):
     """What a node replicates.
 
-    Clients on the network speak of the key/value table. Requests for other state machines come from
-    this process, by `Gateway.add_request`.
+    Clients on the network can only use the key/value table. Requests for other state machines come
+    from this process, by `Gateway.add_request`.
 
     Attributes:
         new_machine: makes an empty state machine.

@@ -17,14 +17,14 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of one node.
 
     Attributes:
-        raft: of consensus. `trailing_bytes` follows from `snapshots`.
-        sessions: limits of the session table; the same on all servers of a cluster.
-        snapshots: when and how fast this server takes snapshots.
-        limits: for clients of this server.
-        replica: what it keeps until that is committed, if it knows level 2.
+        raft: the settings of consensus. `trailing_bytes` follows from `snapshots`.
+        sessions: limits of the session table; the same on all nodes of a cluster.
+        snapshots: when and how fast this node takes snapshots.
+        limits: the limits for this node's clients.
+        replica: the limits on uncommitted writes, used if the node knows level 2.
         max_memory: the limit on the data that it proposes as the leader; None to derive one from
             the memory of the voters. See `node.default_limit`.
-        levels: that this server knows; see `wire.announcement`.
+        levels: the feature levels that this node knows; see `wire.announcement`.
         admin_password: the first password of the user `default`; see `node.auth.known_users`.
         resets_admin: whether that user gets this password and all permissions again.
     """
@@ -41,8 +41,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stop_timeout_s(self) -> float:
-        """How long a server takes to stop in order, at most.
+        """The longest time that a graceful shutdown takes.
 
-        Every command gets its time, and leadership is handed over before and after that.
+        Every command gets its full timeout, and leadership is handed over before and after that.
         """
         return (self.limits.command_timeout_us + 2 * self.raft.election_timeout_us) / 1e6

@@ -1,11 +1,12 @@
-"""How the date follows from cluster time, entry by entry.
+"""Derives the cluster's date, a Unix time in milliseconds, from cluster time.
 
-There are two dates. The *stored date* is the one by which keys expire, and deadlines are kept in
-it. It never goes back, so whatever has to grow for ever can be derived from it. The *shown date*
-is the one that clients give and get. The two are equal until an operator corrects the date.
+There are two dates. Keys expire by the *stored date*, and their deadlines are expressed in it. It
+never goes back, so values that must always increase can be derived from it. The *shown date* is the
+one that clients send and receive. The two are equal until an operator corrects the date.
 
-A correction changes only the difference between them. So it shifts all deadlines at once without
-touching one: times to live stay, an expired key stays expired, and a snapshot under way stays true.
+A correction changes only the difference between them. It thus shifts all deadlines at once without
+rewriting any: times to live are unchanged, an expired key stays expired, and a snapshot in progress
+stays valid.
 """
 
 from typing import NamedTuple
@@ -19,7 +20,7 @@ class Calendar(NamedTuple):
     Attributes:
         stored_offset_ms: the stored date minus cluster time. It only grows.
         shift_ms: the shown date minus the stored one.
-        corrected_index: of the last entry that corrected the date; 0 if none did.
+        corrected_index: the index of the last entry that corrected the date; 0 if none did.
     """
 
     stored_offset_ms: int = 0
@@ -32,13 +33,13 @@ class Calendar(NamedTuple):
         return self.stored_offset_ms + self.shift_ms
 
     def caught_up(self, entry: Entry, date_ms: int) -> "Calendar":
-        """Moves both dates on after an outage, so that keys expire. They never go back."""
+        """Advances both dates after an outage, so that keys expire. They never go back."""
         behind_ms = date_ms - entry.time_ms - self.offset_ms
         if not date_ms or behind_ms <= 0:
             return self
         return self._replace(stored_offset_ms=self.stored_offset_ms + behind_ms)
 
     def corrected(self, entry: Entry, date_ms: int) -> "Calendar":
-        """Gives an entry this shown date, and leaves the stored date as it is."""
+        """Sets the shown date as of an entry, and leaves the stored date unchanged."""
         shift_ms = date_ms - entry.time_ms - self.stored_offset_ms
         return Calendar(self.stored_offset_ms, shift_ms, entry.index)

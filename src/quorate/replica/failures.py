@@ -1,22 +1,22 @@
-"""A command that a state machine has failed to apply, and its place in the log."""
+"""A command that a state machine has failed to apply, and its position in the log."""
 
 from collections.abc import Callable
 from traceback import walk_tb
 from typing import NamedTuple
 
 MEMORY_RESERVE = [bytes(4 * 1024 * 1024)]
-"""Is freed after a failure, so that a process at its limit on memory can still say where it was.
+"""Freed after a failure, so that a process that is out of memory can still report the command.
 
 Its pages are never touched, so it takes only address space.
 """
 
 
 class Place(NamedTuple):
-    """Where a command stands in the log; written `INDEX:POSITION`.
+    """The location of a command in the log, written as `INDEX:POSITION`.
 
     Attributes:
         entry: the index of its entry.
-        position: among all commands of that entry, executed or not, from 1.
+        position: its position among all commands of that entry, executed or not, starting at 1.
     """
 
     entry: int
@@ -27,13 +27,13 @@ class Place(NamedTuple):
 
 
 class ApplyError(Exception):
-    """A machine has raised an exception in `apply`.
+    """A state machine has raised an exception in `apply`.
 
-    The state is useless afterwards: the command may have been applied in part.
+    The state is unusable afterwards: the command may have been applied in part.
 
     Attributes:
-        place: of the command.
-        command: encoded.
+        place: where the command is in the log.
+        command: the encoded command.
         original: the machine's exception.
     """
 
@@ -46,7 +46,7 @@ class ApplyError(Exception):
 
     @property
     def cause(self) -> str:
-        """Type and origin of the machine's exception; not its text, which may hold values."""
+        """The type and origin of the exception, without its text, which may hold user data."""
         origin = ""
         for frame, line in walk_tb(self.original.__traceback__):
             file = "/".join(frame.f_code.co_filename.split("/")[-2:])
@@ -55,4 +55,4 @@ class ApplyError(Exception):
 
 
 Interceptor = Callable[[Place, bytes, Callable[[bytes], bytes]], bytes]
-"""Gets the place of a command, the command, and the machine's `apply`; returns the reply."""
+"""Called with a `Place`, the command, and the machine's `apply`; returns the reply."""

@@ -1,7 +1,7 @@
-"""Lets entries and long reads take turns on the state, each in slices (`quorate.slices`).
+"""Schedules entries and long reads on the state, one at a time and in slices (`quorate.slices`).
 
-While one of them is paused, the state is busy: it may be half changed, and nothing else uses it.
-The turn in which a paused job ends belongs to those that have waited for it: quick reads, the
+While a job is paused, the state is busy: it may be half changed, and nothing else may use it. The
+turn in which a paused job finishes is reserved for the work that waited for it: quick reads, the
 snapshot, and a job of the other kind.
 """
 
@@ -12,16 +12,15 @@ from quorate.slices import Slicer, SliceTimer
 
 
 class Jobs:
-    """The one job that uses the state.
+    """Runs one job at a time on the state.
 
     Args:
-        timer: see `Slicer`.
-        taker: waits while a job is paused.
+        timer: decides where slices end; see `Slicer`.
+        taker: takes the snapshots, which have to wait while a job is paused.
 
     Attributes:
-        timer: read-only.
         is_busy: whether a job is paused; read-only.
-        began_at: when the last job that paused has begun; read-only.
+        began_at: the start time of the last job that paused; read-only.
         paused_at: when a job was last found paused; None if none ever was. Read-only.
     """
 
@@ -37,7 +36,7 @@ class Jobs:
         self._reads_wait = False
 
     def begin_turn(self, now: int) -> None:
-        """Begins a slice, and goes on with the paused job."""
+        """Begins a slice, and resumes the paused job."""
         self._slicer.begin_slice()
         self._entries_wait = self._reads_wait = now < self._taker.has_priority_until
         if not self.is_busy:
@@ -80,5 +79,5 @@ class Jobs:
             self.paused_at = self.began_at = now
 
     def cancel(self) -> None:
-        """Ends the paused job. The state stays busy, since it may be half changed."""
+        """Cancels the paused job. The state stays busy, since it may be half changed."""
         self._slicer.cancel()

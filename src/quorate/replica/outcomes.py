@@ -1,4 +1,4 @@
-"""What a replica reports about the operations and reads that it was given, each by its ticket."""
+"""A replica's reports on submitted operations and reads, each identified by its ticket."""
 
 from typing import Any
 
@@ -11,10 +11,10 @@ class Completed(msgspec.Struct, frozen=True, gc=False):
     """The operation went through the log; `result` may still say that it was refused.
 
     Attributes:
-        ticket: of the operation.
-        result: of the operation.
-        from_peer: another server sent the result. It is well formed and fits the operation, but
-            this server has not checked it by applying the entry.
+        ticket: identifies the operation.
+        result: what applying the operation returned.
+        from_peer: another node sent the result. It is well formed and fits the operation, but
+            this node has not checked it by applying the entry.
     """
 
     ticket: int
@@ -35,7 +35,7 @@ class Interrupted(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadReady(msgspec.Struct, frozen=True, gc=False):
-    """This server's state is recent enough to answer a linearizable read, from now on.
+    """This node's state is recent enough to answer a linearizable read, from now on.
 
     The answer may be computed later: it is then more recent, which is linearizable too.
     """

@@ -1,4 +1,4 @@
-"""Linearizable reads that wait: for a read index, for its entry, or for the write behind them."""
+"""Linearizable reads that wait for a read index, for its entry, or for a following write."""
 
 from collections import deque
 from collections.abc import Callable
@@ -23,11 +23,11 @@ class IndexedReads(Generic[QueryT]):
         self._next_ticket = 1
 
     def add(self, ticket: int, query: QueryT | None) -> None:
-        """Adds a read."""
+        """Queues a read for the next read index."""
         self._arrived[ticket] = query
 
     def cancel(self, ticket: int) -> None:
-        """Forgets a read."""
+        """Drops a read, whichever stage it has reached."""
         self._arrived.pop(ticket, None)
         if self._requested is not None:
             self._requested.pop(ticket, None)
@@ -49,7 +49,7 @@ class IndexedReads(Generic[QueryT]):
         return ticket
 
     def confirm(self, index: int) -> None:
-        """Takes in the read index that was requested."""
+        """Assigns the confirmed read index to the reads that requested it."""
         assert self._requested is not None, "one index for each request"
         self._confirmed.append((index, self._requested))
         self._requested = None
@@ -64,15 +64,15 @@ class IndexedReads(Generic[QueryT]):
 
 
 class ReadsBeforeWrites(Generic[QueryT, ResultT]):
-    """Reads that are answered when the write behind them is about to be executed.
+    """Reads that are answered just before the write that follows them is executed.
 
-    A read that a client has sent before a write must not see that write, and a read behind the
-    write must. Neither has to wait for the other: this server answers the read from the state as it
+    A read that a client has sent before a write must not see that write, and a read sent after the
+    write must. Neither has to wait for the other: this node answers the read from the state as it
     is just before it applies the write. That is linearizable without a read index, because the
     write is submitted after the read has arrived: it comes after everything in the log that was
     acknowledged before.
 
-    If this server never applies the write by itself, the read gets no answer. The write was
+    If this node never applies the write by itself, the read gets no answer. The write was
     abandoned, or a snapshot that covers it was installed.
     """
 
@@ -85,10 +85,11 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
         """Adds a read, before the write is submitted.
 
         Args:
-            ticket: of the read.
-            query: what it asks for.
-            session: of the write. Reads that wait for writes of an earlier session are dropped.
-            seq: number of the write, at least that of the last call.
+            ticket: identifies the read.
+            query: what to read.
+            session: the session of the write. Reads that wait for writes of an earlier session are
+                dropped.
+            seq: the sequence number of the write; never less than in the previous call.
         """
         if session != self._session:
             self._session = session

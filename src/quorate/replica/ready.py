@@ -11,12 +11,12 @@ class ReplicaReady(msgspec.Struct, frozen=True):
     """Work for the driver; each list is in order.
 
     Attributes:
-        messages: to send to other servers, at once.
-        write: to make durable; then call `Replica.persisted`.
-        chunks_to_send: pieces of a snapshot on this disk, to read and send; see `ChunkToSend`.
-        received_chunks: pieces of the leader's snapshot, to write; then call
+        messages: send these to other nodes immediately.
+        write: make this durable, then call `Replica.persisted`.
+        chunks_to_send: read these chunks of the local snapshot and send them; see `ChunkToSend`.
+        received_chunks: write these chunks of the leader's snapshot, then call
             `Replica.chunk_written` for each.
-        snapshot_part: to write; then call `Replica.snapshot_written` or `snapshot_failed`.
+        snapshot_part: write this, then call `Replica.snapshot_written` or `snapshot_failed`.
         restore_from: read the sections of this snapshot and pass them to `Replica.restore`, in
             order.
     """

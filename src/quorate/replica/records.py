@@ -14,7 +14,7 @@ Batch = list[tuple[int, Operation]]
 
 
 class ProposedBatch(msgspec.Struct, frozen=True):
-    """An entry that this server has proposed, and the receivers of its results."""
+    """An entry that this node has proposed, and the receivers of its results."""
 
     term: int
     size: int
@@ -29,13 +29,13 @@ class ForwardedBatch(msgspec.Struct, frozen=True):
 
 
 class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The beginning of every section of a snapshot.
+    """The header of every section of a snapshot.
 
     Attributes:
         last_applied: index of the last entry applied.
         last_applied_term: its term.
         time_ms: cluster time of that entry.
-        level: in force. At level 1 neither this field nor the next is stored.
+        level: the feature level in force. At level 1 neither this field nor the next is stored.
         date_offset_ms: the stored date minus cluster time; see `Calendar`.
         draft: the number of the level's draft. It is not stored for a released level.
         date_shift_ms: see `Calendar`. This field and the next are stored only after a correction.
@@ -60,8 +60,8 @@ class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The data of an entry that sets the level.
 
     Attributes:
-        level: the rules by which entries are applied from this one on.
-        date_ms: the date, in milliseconds since 1970. Keys expire by it.
+        level: the feature level from this entry on.
+        date_ms: the Unix time from which the cluster's date starts. Keys expire by that date.
         draft: the number of the level's draft; `encode_level` stores that of this release.
     """
 
@@ -74,8 +74,8 @@ class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     """A part of the replicated state in a snapshot.
 
     Attributes:
-        head: the same in all sections of a snapshot.
-        number: counts from 1.
+        head: identical in all sections of a snapshot.
+        number: the position of the section in the snapshot, starting at 1.
         is_last: whether no section follows.
         sessions: sections of the session table.
         machine: sections of the state machine.
@@ -92,9 +92,9 @@ class SnapshotWalk(msgspec.Struct):
     """A snapshot being taken.
 
     Attributes:
-        metadata: what it covers.
-        sections: the rest of it.
-        bytes_taken: so far.
+        metadata: the last entry that the snapshot covers, and the members at that entry.
+        sections: the sections not taken yet.
+        bytes_taken: the size of the sections taken so far.
         is_whole: whether the last part was taken.
     """
 

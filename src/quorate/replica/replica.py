@@ -1,13 +1,13 @@
-"""One server's copy of a replicated state machine: Raft, the state, and what waits for them.
+"""One node's copy of a replicated state machine: Raft, the state, and what waits for them.
 
-A replica does no I/O. Its driver passes messages, completed writes and the time in, and carries
+A replica does no I/O. Its driver passes in messages, completed writes and the time, and carries
 out what `take_ready` returns. The layer above submits operations and reads, each with a ticket, and
 gets a report for each ticket from `take_reports`. A submission is one attempt. The layer above may
 submit the operation again, and its session makes sure that it takes effect once.
 
 Snapshots of the state keep the log short. They are written and read by the driver, part by part.
 
-An entry or a read that takes long runs in slices, one with each turn (`jobs`). Raft goes on between
+An entry or a read that takes long runs in slices, one per turn (`jobs`). Raft keeps running between
 them, and a snapshot from the leader waits for the end of the entry.
 """
 
@@ -41,7 +41,7 @@ from quorate.slices import SliceTimer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
 REPEATED_HERE_BYTES = 16 * 1024
-"""A repeated write of this size is answered from its session, without another entry in the log.
+"""A repeated write of at least this size is answered from its session, without a new entry.
 
 Smaller ones go into the log again, which keeps their session alive.
 """
@@ -51,36 +51,36 @@ LEVEL_1_BYTES = 8 * 1024 * 1024 + 1024
 EXPIRY_INTERVAL_US = 50_000
 """The leader appends entries for expiring keys no more often than this."""
 FREEING_INTERVAL_US = 5_000
-"""The same while expired keys wait to be freed, some with each entry.
+"""The shorter interval used while expired keys wait to be freed; each entry frees some.
 
 While clients write, the leader appends none of its own.
 """
 
 MAX_APPLY_LAG_MS = 10_000
-"""A follower that begins an entry later than this is behind, so clients should go elsewhere."""
+"""A follower that starts on an entry later than this is lagging, and should shed its clients."""
 _RECENTLY_US = 500_000
 
 
 class Replica(Generic[QueryT, ResultT]):
-    """One server's copy of a replicated state machine.
+    """One node's copy of a replicated state machine.
 
     Args:
-        raft: from now on changed by this object alone.
+        raft: the consensus core; only this replica may change it from now on.
         new_state: makes an empty state machine with its sessions.
-        limits: of this server.
+        limits: this node's limits on batches and on bytes in flight.
         snapshots: when and how fast snapshots are taken.
         raft_state_bytes: how much Raft state the disk holds.
         timer: decides where slices end. Without one, all work is done at once.
-        new_hash: for the digests of the state machine; see `Digester`.
+        new_hash: creates the hash for digests of the state machine; see `Digester`.
 
     Attributes:
-        raft: what this server knows of the cluster; read-only.
-        jobs: runs long reads, and tells whether the state is busy.
+        raft: what this node knows of the cluster; read-only.
+        jobs: runs long reads, and reports whether the state is busy.
         taker: takes the snapshots; read-only.
-        checksums: of the entries that this server has applied lately; read-only.
+        checksums: the checksums of recently applied entries; read-only.
         digester: computes digests of the state.
         raft_state_bytes: how much Raft state the disk holds; read-only.
-        moved_at: when a part of a large message last came from another server, or arrived there.
+        moved_at: when a part of a large message was last received from a peer or delivered to one.
     """
 
     def __init__(
@@ -122,18 +122,18 @@ class Replica(Generic[QueryT, ResultT]):
 
     @property
     def coming_level(self) -> int:
-        """The level of that state, or of a snapshot that is being restored."""
+        """The feature level of the state, or of a snapshot that is being restored."""
         return self._in_use.level
 
     def query(self, query: QueryT) -> ResultT:
-        """Answers a query from that state, which must not be busy."""
+        """Answers a query from the current state, which must not be busy."""
         assert not self.jobs.is_busy, "the state may be half changed"
         return self._in_use.state.query(query)
 
     def is_working(self, now: int) -> bool:
-        """Whether long commands keep this server busy, and it keeps up with its leader.
+        """Whether long commands keep this node busy, and it keeps up with its leader.
 
-        Its clients just have to wait then.
+        In that case its clients should wait instead of moving to another node.
         """
         raft, paused_at = self._raft, self.jobs.paused_at
         if paused_at is None or now > paused_at + _RECENTLY_US or raft.leader is None:
@@ -152,10 +152,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Submits an operation once. One `Outcome` with this ticket follows.
 
         A large write that was already executed is answered from its session: another entry would
-        carry it to all servers again.
+        carry it to all nodes again.
 
-        A very large one is not proposed before this server has applied the entry that sets level 2:
-        servers of the first release cannot receive it.
+        A very large write is not proposed before this node has applied the entry that sets level 2:
+        nodes of release 0.1.0 cannot receive it.
         """
         size = operation_bytes(operation)
         earlier = self.state.earlier_result(operation) if size >= REPEATED_HERE_BYTES else None
@@ -174,9 +174,9 @@ class Replica(Generic[QueryT, ResultT]):
         self._reads.add(ticket, query)
 
     def read_before_write(self, ticket: int, query: QueryT, *, session: int, seq: int) -> None:
-        """Requests a read right before a write of this server's session, submitted next.
+        """Requests a read right before a write of this node's session, submitted next.
 
-        A `ReadAnswered` follows if this server applies the write.
+        A `ReadAnswered` follows if this node applies the write.
         """
         self._reads_before_writes.add(ticket, query, session=session, seq=seq)
 
@@ -204,7 +204,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._submissions.propose(now)
 
     def take_reports(self, now: int) -> list[Report]:
-        """Applies committed entries; returns what became of operations and reads."""
+        """Applies committed entries; returns the reports on operations and reads."""
         jobs = self.jobs
         if self._next_deadline_ms is not None and not jobs.is_busy:
             self.state.set_time(self._raft.time_ms(now))
@@ -241,7 +241,7 @@ class Replica(Generic[QueryT, ResultT]):
         ]
 
     def _apply_portion(self, entries: tuple[Entry, ...], now: int) -> None:
-        """Applies entries until the slice is over, and returns those that have not begun."""
+        """Applies entries until the slice is over, and hands the rest back to Raft."""
         self._portion = entries
         self.jobs.apply(self._apply_entries, now)
         self._portion = ()  # so a paused job ends with its entry
@@ -264,13 +264,13 @@ class Replica(Generic[QueryT, ResultT]):
             if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
                 return
 
-    # ------------------------------------------------------------------ the other servers
+    # ------------------------------------------------------------------ the other nodes
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> bool:
-        """Takes in a message of another server.
+        """Handles a message from another node.
 
         Returns:
-            Whether a turn has to follow. Most messages to a leader require none.
+            Whether the driver has to run a turn. Most messages to a leader do not require one.
         """
         if type(message) is ReplicaReport:
             self._peer_reports[sender] = message.data
@@ -281,63 +281,63 @@ class Replica(Generic[QueryT, ResultT]):
         return raft.has_ready or raft.current_term != term or raft.leader != leader
 
     def take_peer_reports(self) -> dict[NodeId, bytes]:
-        """Returns the data of each server's latest `ReplicaReport` since the last call."""
+        """Returns the data of each node's latest `ReplicaReport` since the last call."""
         reports, self._peer_reports = self._peer_reports, {}
         return reports
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
-        """Reports that a connection with another server was made or lost."""
+        """Reports that a connection with another node was made or lost."""
         self._raft.link_changed(peer, up=up, now=now)
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool, now: int) -> None:
-        """Reports that a large message to another server is on its way, or was delivered."""
+        """Reports that a large message to another node is on its way, or was delivered."""
         self._raft.link_carries(peer, is_carrying=is_carrying, now=now)
 
     def sign_of_life(self, peer: NodeId, now: int) -> None:
-        """Reports that a part of a large message came from another server, or arrived there."""
+        """Reports that a part of a large message was received from a peer or delivered to it."""
         self.moved_at = now
         self._raft.sign_of_life(peer, now)
 
     def allow_candidacy(self, *, is_allowed: bool) -> None:
-        """Sets whether this server may stand for election."""
+        """Sets whether this node may stand for election."""
         self._raft.allow_candidacy(is_allowed=is_allowed)
 
     def abstain(self, *, is_abstaining: bool) -> None:
-        """Sets whether this server stays out of elections while its log is empty."""
+        """Sets whether this node stays out of elections while its log is empty."""
         self._raft.abstain(is_abstaining=is_abstaining)
 
     def quarantine(self) -> None:
-        """Keeps this server's state from the others; see `Raft.quarantine`."""
+        """Stops this node from passing its state to others; see `Raft.quarantine`."""
         self._raft.quarantine()
 
     def set_quarantined_peers(self, peers: list[NodeId]) -> None:
-        """Takes in which other servers are quarantined."""
+        """Records which other nodes are quarantined."""
         self._raft.set_quarantined_peers(peers)
 
     def change_configuration(self, configuration: Configuration, now: int) -> ChangeRefusal | None:
-        """Changes the members of the cluster, if this server leads; returns why not."""
+        """Changes the members of the cluster, if this node leads; returns the refusal, if any."""
         outcome = self._raft.change_configuration(configuration, now)
         return outcome if isinstance(outcome, ChangeRefusal) else None
 
     def set_date(self, date_ms: int | None, now: int) -> None:
-        """Takes in the date on which the clocks of a majority agree; None if they do not."""
+        """Records the Unix time on which a majority of the clocks agrees; None if none does."""
         self._raft.set_date(date_ms, now)
 
     def correct_date(self, date_ms: int, now: int, *, shifts_deadlines: bool) -> None:
-        """Makes this the present date of the cluster, if this server leads; see `Calendar`."""
+        """Makes this the current date of the cluster, if this node leads; see `Calendar`."""
         kind = EntryKind.DATE if shifts_deadlines else EntryKind.NO_OP
         self._raft.propose(encode_date(date_ms), now, kind=kind)
 
     def set_level(self, change: LevelChange, now: int) -> None:
-        """Sets the rules by which entries are applied, if this server leads."""
+        """Proposes a new feature level, if this node leads."""
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
 
     def begin_round(self, now: int, *, is_repeat: bool) -> None:
-        """Has all servers compute a digest of their contents, if this server leads."""
+        """Has all nodes compute a digest of their contents, if this node leads."""
         self._raft.propose(REPEAT if is_repeat else b"", now, kind=EntryKind.COMPARISON)
 
     def successor(self, now: int) -> NodeId | None:
-        """Returns the server that could lead best after this one; None if there is none."""
+        """Returns the best candidate to take over leadership; None if there is none."""
         return self._raft.successor(now)
 
     def transfer_leadership(self, to: NodeId, now: int) -> bool:
@@ -352,11 +352,11 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.persisted(number, now)
 
     def request_snapshot(self) -> None:
-        """Requests a snapshot of the present state, whether one is due or not."""
+        """Requests a snapshot of the current state, whether one is due or not."""
         self.taker.want_at_once()
 
     def hold_log(self, *, after: int) -> None:
-        """Keeps the entries after an index for an archive; see `Raft.hold_log`."""
+        """Retains the entries after an index for an archive; see `Raft.hold_log`."""
         self._raft.hold_log(after=after)
 
     def snapshot_written(self, stored: StoredSnapshot | None, now: int) -> None:
@@ -364,7 +364,7 @@ class Replica(Generic[QueryT, ResultT]):
 
         Args:
             stored: the whole snapshot, if this was its last part and all of it is durable.
-            now: the present time.
+            now: monotonic time in microseconds.
         """
         self.taker.written(now)
         if stored is not None:
@@ -375,15 +375,15 @@ class Replica(Generic[QueryT, ResultT]):
         self.taker.failed(now)
 
     def snapshot_damaged(self, index: int, now: int) -> None:
-        """Reports that the snapshot of this index, of which a piece was to be sent, is damaged."""
+        """Reports that the snapshot at this index was found damaged while reading a chunk."""
         self._raft.snapshot_damaged(index, now)
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int, now: int) -> None:
-        """Reports that a piece of the leader's snapshot is written; see `Raft.chunk_written`."""
+        """Reports that a chunk of the leader's snapshot is written; see `Raft.chunk_written`."""
         self._raft.chunk_written(chunk, next_offset, now)
 
     def restore(self, section: bytes, now: int) -> None:
-        """Takes in the next section of the snapshot that `ReplicaReady.restore_from` has named.
+        """Restores the next section of the snapshot named by `ReplicaReady.restore_from`.
 
         Raises:
             ValueError: the bytes are not the next section.
@@ -398,7 +398,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     @property
     def restored_bytes(self) -> int:
-        """How many bytes of that snapshot were read."""
+        """How many bytes of the snapshot being restored have been read."""
         return self._in_use.restored_bytes
 
     def _begin_restoring(self, snapshot: SnapshotMetadata, now: int) -> None:
@@ -426,14 +426,14 @@ class Replica(Generic[QueryT, ResultT]):
             )
             if has_expired:
                 is_needed = self._raft.last_index == self._last_index_at_expiry
-            else:  # an entry that is not committed yet may do
+            else:  # an entry that is not committed yet may suffice
                 is_needed = self._raft.last_time_ms < deadline_ms
             if is_needed:
                 self._raft.propose(b"", now, kind=EntryKind.NO_OP)
             self._last_index_at_expiry = self._raft.last_index
 
     def _expiry_deadline(self) -> int | None:
-        """Returns when this server has to append an entry, because keys expire."""
+        """Returns when this node has to append an entry, because keys expire."""
         deadline_ms = self._next_deadline_ms
         if deadline_ms is None or not self._raft.is_leader:
             return None
@@ -471,7 +471,7 @@ class Replica(Generic[QueryT, ResultT]):
         return ReplicaReady(ready.messages, ready.write, ready.chunks, ready.received)
 
     def take_ready(self, now: int) -> ReplicaReady:
-        """Returns the work for the driver. All work of earlier calls was begun."""
+        """Returns the work for the driver. The driver must have started all earlier work."""
         ready = self._raft.take_ready(now)
         return ReplicaReady(
             ready.messages,

@@ -1,7 +1,8 @@
 """Everything that the log produces: state machine, sessions, cluster time, last applied entry.
 
-A `ReplicatedState` depends only on the entries applied to it, and is the same on every server that
-applied as many. It knows neither leaders nor waiting clients, nor what a command means.
+A `ReplicatedState` depends only on the entries applied to it, and is the same on every node that
+has applied the same entries. It knows nothing of leaders, waiting clients, or the meaning of
+commands.
 """
 
 import hashlib
@@ -43,7 +44,7 @@ def _stored_draft(level: int) -> tuple[int, ...]:
 
 
 def decode_level(data: bytes) -> LevelChange:
-    """Decodes the data of such an entry."""
+    """Decodes the data of an entry that sets the level."""
     return _level_decoder.decode(data)
 
 
@@ -71,8 +72,7 @@ def _assemble(
 ) -> Iterator[bytes]:
     """Joins the sections of the two parts into sections of up to `SECTION_BYTES`.
 
-    A section is held back until the next one begins, so that the last one can say that it is the
-    last.
+    A section is held back until the next one begins, so that the last one can be marked as such.
     """
     number, size = 1, 0
     of_sessions: list[bytes] = []
@@ -93,11 +93,11 @@ def _assemble(
 
 
 class UnknownLevelError(Exception):
-    """The data needs another release."""
+    """The data was written at a feature level that this release does not support."""
 
 
 def check_level(level: int, draft: int, *, latest: int) -> None:
-    """Raises `UnknownLevelError` unless a server with this latest level has the data's rules."""
+    """Raises `UnknownLevelError` unless a node with levels up to `latest` can use the data."""
     if level > latest:
         raise UnknownLevelError(
             f"the cluster has level {level}, and this server knows none after {latest}: start it "
@@ -115,13 +115,13 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     """A state machine and the sessions above it, fed with committed entries.
 
     Args:
-        machine: executes the commands; from now on used by this object alone.
-        sessions: from now on changed by this object alone.
-        latest_level: the latest level by whose rules this server can apply entries.
+        machine: executes the commands; only this object may use it from now on.
+        sessions: the session table; only this object may change it from now on.
+        latest_level: the highest feature level at which this node can apply entries.
 
     Attributes:
         is_entry_open: whether `apply` has begun and not ended. If it has paused (`quorate.slices`),
-            the state is that of no entry, and nothing else may use the machine.
+            the entry is half applied, and nothing else may use the machine.
         calendar: gives the dates from level 2 on; read-only.
     """
 
@@ -153,7 +153,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def is_restored(self) -> bool:
-        """Whether `restore` has got a whole snapshot."""
+        """Whether `restore` has received a whole snapshot."""
         return self._is_restored
 
     @property
@@ -163,7 +163,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def last_applied_term(self) -> int:
-        """The term of that entry."""
+        """The term of the last entry applied."""
         return self._last_applied_term
 
     @property
@@ -178,7 +178,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def level(self) -> int:
-        """The rules by which entries are applied."""
+        """The feature level, which selects the rules by which entries are applied."""
         return self._level
 
     @property
@@ -195,12 +195,12 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         operation finds its session.
 
         The data of a committed entry is a batch with at most one `OpenSession`: the leader composes
-        it, and checks batches of other servers before it proposes them. Anything else is our bug,
-        and asserted: every server would meet it, and no result would be right.
+        it, and checks batches of other nodes before it proposes them. Anything else is our bug,
+        and asserted: every node would hit it, and no result would be right.
 
         Args:
             entry: a committed entry with index `last_applied + 1`.
-            reads: to answer before the writes that they precede.
+            reads: the reads to answer just before the writes that follow them.
 
         Returns:
             The result of each operation in the entry, in order; nothing for other entries.
@@ -242,7 +242,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def entry_reply_bytes(self) -> int:
-        """The length of the replies that the last entry has made."""
+        """The total length of the replies to the last entry."""
         return self._sessions.entry_reply_bytes
 
     def earlier_result(self, operation: Operation) -> OperationResult | None:
@@ -265,9 +265,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return _assemble(self._head, self._sessions.snapshot(), self._machine.snapshot())
 
     def restore(self, section: bytes) -> None:
-        """Takes in the next section of a snapshot, on a new state.
+        """Restores the next section of a snapshot into a new state.
 
-        `is_restored` tells when all sections have arrived. No entry may be applied before that.
+        `is_restored` becomes true when all sections have arrived. No entry may be applied before
+        that.
 
         Raises:
             ValueError: the bytes are not the next section. The state is then undefined.
@@ -286,21 +287,21 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._is_restored = contents.is_last
 
     def begin_new_history(self, *, index: int, term: int) -> None:
-        """Makes this the state of a new cluster as of an entry: its data stay, its sessions end."""
+        """Makes this the state of a new cluster as of an entry, with its data but no sessions."""
         assert index > self._last_applied, "the data remember at which indices they changed"
         self._sessions.end_all()
         self._last_applied, self._last_applied_term = index, term
 
     def free(self) -> bool:
-        """Frees some memory of what commands have removed. Returns whether there is more."""
+        """Frees some of the data that commands have removed; returns whether more remains."""
         return self._leveled is not None and self._leveled.free()
 
     def dismantle(self) -> Iterator[None]:
-        """Frees everything, a little with each step. This object is useless afterwards."""
+        """Frees everything, a little with each step. This object is unusable afterwards."""
         return chain(self._machine.dismantle(), self._sessions.dismantle())
 
     def digest(self) -> bytes:
-        """Returns a checksum of the whole state: equal on servers that applied the same entries.
+        """Returns a checksum of the whole state: equal on nodes that applied the same entries.
 
         It may take long.
         """
@@ -322,7 +323,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 self._sessions.admit_oldest_writes()
 
     def set_time(self, time_ms: int) -> None:
-        """Takes in the present cluster time, for reads that tell the time."""
+        """Sets the current cluster time, for reads that depend on the time."""
         if self._level >= Since.DATES and self._leveled is not None:
             self._leveled.set_date(max(time_ms, self._time_ms) + self.calendar.stored_offset_ms)
 

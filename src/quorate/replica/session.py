@@ -17,14 +17,15 @@ class Session(msgspec.Struct, array_like=True):
 
     Attributes:
         id: index of the entry that opened it.
-        owner: as in `OpenSession`.
-        incarnation: of a node's session; later sessions of the node have greater ones.
+        owner: identifies the node of a node session; 0 for a client's session.
+        incarnation: increases with each new session of the same node.
         last_active_ms: cluster time of its last operation.
-        acked: no number up to this one is executed from now on.
-        last_seq: of a node's session, the greatest number executed or acknowledged. Only the next
+        acked: the highest acknowledged sequence number; no write up to it is executed any more.
+        last_seq: for a node session, the highest number executed or acknowledged. Only the next
             number can be executed.
         reply_bytes: total length of the replies in `stored`.
-        stored: checksum of the command and reply, by number, for everything executed above `acked`.
+        stored: the command's checksum and the reply, by number, of each executed write above
+            `acked`.
     """
 
     id: int
@@ -82,7 +83,7 @@ class Session(msgspec.Struct, array_like=True):
         self.last_seq = max(self.last_seq, acked)
 
     def drop_replies(self, marker: bytes) -> None:
-        """Replaces the replies that are longer than this marker by it."""
+        """Replaces each reply that is longer than the marker with the marker."""
         for seq, (checksum, reply) in self.stored.items():
             if len(reply) > len(marker):
                 self.stored[seq] = (checksum, marker)

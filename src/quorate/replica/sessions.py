@@ -1,14 +1,15 @@
 """Sessions make each write of a client take effect at most once, with any state machine.
 
 A session numbers its writes. The table stores the reply to each write until the client acknowledges
-it (`acked`), and answers a repeated write from there (dissertation §6.3). The table is replicated
+it (`acked`), and answers a repeated write with the stored reply (dissertation §6.3). The table is
+replicated
 state: it changes only when entries are applied, its decisions depend only on these entries and on
 cluster time, and its limits are part of it.
 
 There are two kinds of sessions. A *client's* session has several writes in flight, in any order. A
-*node's* session (its `owner` identifies the node) carries the writes of all plain connections of
-that node and is *ordered*: writes take effect in the order of their numbers, without gaps, so that
-a lost write holds back the later ones.
+*node* session (its `owner` identifies the node) carries the writes of all plain connections of that
+node and is *ordered*: writes take effect in the order of their numbers, without gaps, so that a
+lost write holds back the later ones.
 """
 
 import hashlib
@@ -35,14 +36,14 @@ from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
 FREED_PER_STEP = 100
-"""How many sessions are freed at a time when the table is not needed any more."""
+"""How many sessions are freed at a time when the table is dismantled."""
 
 MAX_REPLY_BYTES = 64 * 1024 * 1024
-"""From level 2 on, the stored replies of all clients' sessions together are no longer than this."""
+"""From level 2 on, the limit on the total length of the stored replies of all clients."""
 
 
 _REPLY_MEMORY_BYTES = 210
-"""What a stored reply takes besides its own bytes."""
+"""The memory overhead of one stored reply."""
 _MANY_REPLIES = 16
 
 _MAX_SEQ = 2**63 - 1  # greater numbers are beyond every window, so that all stored ones encode
@@ -52,7 +53,7 @@ _decoder = msgspec.msgpack.Decoder(SessionSection)
 
 
 class _EntryCursor:
-    """Which commands of which entry the present submission has: after `start`, up to `end`."""
+    """Locates the current submission in its entry: the commands after `start`, up to `end`."""
 
     def __init__(self) -> None:
         self.index = 0
@@ -73,17 +74,17 @@ class SessionTable:
     Times are cluster time in milliseconds and never go back. `quorate.codec.batch` explains the
     operations, numbers and refusals.
 
-    A node's session does not count towards `client_sessions` and is never ended for a new one: the
+    A node session does not count towards `client_sessions` and is never evicted for a new one: the
     writes in flight of all its connections would end as *unknown*, and a node that restarts among
     busy clients must get its session. The number of nodes bounds these sessions. They expire like
     any other.
 
     Args:
-        limits: replaced by `restore`.
+        limits: the initial limits; `restore` replaces them with those of the snapshot.
 
     Attributes:
-        interceptor: executes each write in place of the machine; only outside of a node.
-        entry_reply_bytes: the length of the replies that the last entry has made; read-only.
+        interceptor: executes each write in place of the machine. Only offline tools set it.
+        entry_reply_bytes: the total length of the replies to the last entry; read-only.
     """
 
     def __init__(self, limits: SessionLimits) -> None:
@@ -94,8 +95,8 @@ class SessionTable:
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
-        self._reply_bytes = 0  # of the sessions of clients
-        self._replies = 0  # how many these are
+        self._reply_bytes = 0  # stored in the sessions of clients
+        self._replies = 0  # the number of those replies
         self._dropped_reply: bytes | None = None
         self._admits_oldest = False
         self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
@@ -107,7 +108,7 @@ class SessionTable:
         """Limits the stored replies of all clients to `MAX_REPLY_BYTES` from now on.
 
         Args:
-            dropped: stands for a reply that had to go. A repeated write gets it, and is not
+            dropped: replaces an evicted reply. A repeated write is answered with it, and is not
                 executed again.
         """
         self._dropped_reply = dropped
@@ -115,12 +116,13 @@ class SessionTable:
     def admit_oldest_writes(self) -> None:
         """From now on, executes the write after `acked` even if its session is full of replies.
 
-        Those are replies to later writes, and the client can acknowledge none before this one.
+        The stored replies belong to later writes, which the client cannot acknowledge until this
+        one has been answered.
         """
         self._admits_oldest = True
 
     def begin_entry(self, index: int) -> None:
-        """Notes the entry that the next submissions come from, for the places of their commands."""
+        """Records the entry of the next submissions, so that a failed command can be located."""
         self._entry.index, self._entry.end = index, 0
         self.entry_reply_bytes = 0
 
@@ -133,9 +135,9 @@ class SessionTable:
             self._end(longest_idle)
 
     def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
-        """Ends idle sessions with many replies while the number of all replies needs more room.
+        """Evicts idle sessions with many replies until the overhead of all replies fits.
 
-        A client that has ended never acknowledges its last writes.
+        A client that has exited never acknowledges its last writes.
         """
         excess = self._replies - room_bytes // _REPLY_MEMORY_BYTES
         abandoned: list[Session] = []
@@ -158,13 +160,14 @@ class SessionTable:
     ) -> OpenedSession | RefusedSession:
         """Opens a session, or returns the one that a node opened with the same incarnation.
 
-        When a node's session has expired, its incarnation is forgotten, and a repeated request
-        opens a new session. That has a new id, so no write meant for the old one can get into it.
+        When a node session has expired, its incarnation is forgotten, and a repeated request
+        opens a new session. The new session has a new id, so no write meant for the old one can get
+        into it.
 
         Args:
-            request: says whose session it will be.
-            index: of the request's entry. It becomes the id of a new session.
-            time_ms: time of the entry.
+            request: names the owner of the session.
+            index: the index of the request's entry. It becomes the id of a new session.
+            time_ms: the cluster time of that entry.
         """
         already_opened = index in self._sessions
         if request.owner > 0:
@@ -205,7 +208,7 @@ class SessionTable:
         Args:
             submission: the writes.
             time_ms: time of the submission's entry.
-            apply: of the state machine.
+            apply: the state machine's `apply`.
             before: called with the number of each write right before it is executed.
             leveled: the state machine, if it limits the work of an entry.
 
@@ -262,8 +265,9 @@ class SessionTable:
     def earlier_outcomes(self, submission: Submission) -> SubmissionOutcomes | None:
         """Returns the outcomes of a client's submission if all its writes were executed already.
 
-        None for a node's session, and if a reply was acknowledged or belongs to another command.
-        None also if `acked` is new: the numbers up to it are excluded only once that is in the log.
+        Returns None for a node session, or if a reply was acknowledged or belongs to another
+        command. It also returns None if `acked` has advanced: an acknowledgement takes effect only
+        through the log.
         """
         session = self._sessions.get(submission.session)
         if session is None or session.is_ordered or session.owner != submission.owner:
@@ -290,10 +294,10 @@ class SessionTable:
         return self._walk(frozen)
 
     def restore(self, section: bytes) -> None:
-        """Takes in the next section of a snapshot, on a new table.
+        """Restores the next section of a snapshot into a new table.
 
         Raises:
-            DecodeError: the bytes are no such section; the table is unchanged.
+            DecodeError: the bytes are not such a section; the table is unchanged.
         """
         try:
             contents = _decoder.decode(section)
@@ -312,7 +316,7 @@ class SessionTable:
                 self._id_of_owner[session.owner] = session.id
 
     def dismantle(self) -> Iterator[None]:
-        """Frees the sessions, `FREED_PER_STEP` at a time. This table is useless afterwards."""
+        """Frees the sessions, `FREED_PER_STEP` at a time. This table is unusable afterwards."""
         while self._sessions:
             for _ in range(min(FREED_PER_STEP, len(self._sessions))):
                 self._sessions.popitem()
@@ -357,7 +361,7 @@ class SessionTable:
             frozen[session.id] = session.copy()
 
     def _touch(self, session: Session, time_ms: int) -> None:
-        """Notes activity."""
+        """Marks a session as the most recently active one."""
         self._keep_for_snapshot(session)
         session.last_active_ms = time_ms
         self._sessions.move_to_end(session.id)
@@ -394,7 +398,7 @@ def _execute(
     entry: _EntryCursor,
     interceptor: Interceptor | None,
 ) -> tuple[Outcome, ...]:
-    """Executes those commands that may be executed now, in order."""
+    """Executes the commands that may be executed now, in order."""
     acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
     stored = session.stored
     ordered = session.is_ordered

@@ -9,13 +9,13 @@ NEVER = -1
 """As `max_raft_state`: take snapshots on request only."""
 
 _STAGGERED_NODES = 5
-"""How many nodes with consecutive ids have different bounds."""
+"""How many nodes with consecutive ids get different snapshot thresholds."""
 
 
 class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The limits of the session table.
 
-    They are replicated state: every server of a cluster starts with the same ones, and later gets
+    They are replicated state: every node of a cluster starts with the same ones, and later gets
     them from snapshots.
 
     Attributes:
@@ -24,10 +24,10 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
             limit, new writes get `WINDOW`.
         ordered_window: like `window`, for a node session, which serves thousands of connections.
         ordered_reply_bytes: like `reply_bytes`, for a node session.
-        client_sessions: sessions of clients. At the limit, a new one ends the session that has been
-            idle longest.
-        protected_ms: a session that was active within this time is not ended for a new one. If all
-            were, the new one gets `TOOMANYSESSIONS`.
+        client_sessions: number of client sessions. At the limit, a new one evicts the session that
+            has been idle longest.
+        protected_ms: a session that was active within this time is not evicted for a new one. If
+            all sessions are protected, the new one gets `TOOMANYSESSIONS`.
         ttl_ms: a session that is idle for longer expires, and its writes get `SESSIONEXPIRED`.
     """
 
@@ -44,7 +44,7 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of one server. They refuse or delay operations only before these are proposed.
+    """Limits of one node. They refuse or delay operations only before these are proposed.
 
     Attributes:
         max_batch_bytes: size of the commands in one entry. A larger command gets an entry of its
@@ -61,11 +61,11 @@ class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 LARGE_REPLICA_LIMITS = ReplicaLimits(max_uncommitted_bytes=256 * 1024 * 1024)
-"""Those of a server that knows level 2: each of several servers may forward a large value."""
+"""The limits of a node that knows level 2, where several nodes may each forward a large value."""
 
 
 class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """When and how fast a server takes snapshots. Servers may differ.
+    """When and how fast a node takes snapshots. The settings may differ between nodes.
 
     Attributes:
         max_raft_state: size of the log that triggers a snapshot; -1 (`NEVER`) for no bound. Each
@@ -93,14 +93,14 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def trailing_bytes(self) -> int:
-        """How much of the log a snapshot leaves for followers that are a little behind."""
+        """How much of the log is kept after a snapshot, for followers that are a little behind."""
         return max(0, self.max_raft_state // 4)
 
     def of_node(self, node: NodeId) -> "SnapshotSettings":
         """Returns these settings for one of several nodes that share them.
 
-        Logs of all nodes grow alike, so with the same bound all nodes would take snapshots at the
-        same time. Each node lowers the bound by a share that depends on its id.
+        The logs of all nodes grow at the same rate, so with the same bound all nodes would take
+        snapshots at the same time. Each node lowers the bound by a share that depends on its id.
         """
         if self.max_raft_state == NEVER:
             return self

@@ -1,4 +1,4 @@
-"""A base class for small state machines of users' own."""
+"""A base class for small user-defined state machines."""
 
 import hashlib
 from abc import ABC, abstractmethod
@@ -20,11 +20,11 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     """A state machine whose whole state is the value of `state`.
 
     `state` holds what MessagePack can encode: None, numbers, str, bytes, lists and dicts. It is
-    encoded as a whole for each snapshot, so keep it small: some megabytes. For more, implement
+    encoded as a whole for each snapshot, so keep it small: a few megabytes. For more, implement
     `StateMachine` yourself.
 
     Attributes:
-        state: set it in `__init__`, and change it in `apply` alone.
+        state: set it in `__init__`, and change it only in `apply`.
     """
 
     state: Any

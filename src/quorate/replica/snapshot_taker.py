@@ -1,8 +1,8 @@
-"""Decides when a server takes a snapshot of its state, and takes it while the server goes on.
+"""Decides when a node takes a snapshot of its state, and takes it while the node keeps serving.
 
 A snapshot is due when the persisted Raft state exceeds its bound, when a replay of the log would
 take long, or on request. It is written in parts with pauses between them, so that however large the
-state, no turn of the server has to make more than one part. A small state is a single part.
+state, no turn has to produce more than one part. A small state is a single part.
 """
 
 from collections.abc import Iterator
@@ -14,21 +14,17 @@ from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.storage.snapshots import SnapshotPart
 
 MAX_HELD_UP_US = 10_000_000
-"""When long commands have held up a snapshot for this time, it gets a fifth of the further time."""
+"""Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
 _HURRY_FACTOR = 8
-"""Parts are this much larger while the log grows too fast."""
+"""Parts are this many times larger while the log grows too fast."""
 
 
 class SnapshotTaker:
-    """Takes the snapshots of one server, one at a time.
-
-    Args:
-        settings: when and how fast.
+    """Takes the snapshots of one node, one at a time.
 
     Attributes:
-        has_failed: there was no space for the last snapshot, and none was finished since; read-
-            only.
-        has_priority_until: until then, no long work should begin; read-only.
+        has_failed: whether the last attempt ran out of disk space; read-only.
+        has_priority_until: no long job should start before this time; read-only.
         completed: how many snapshots were taken; read-only.
     """
 
@@ -58,7 +54,7 @@ class SnapshotTaker:
             self._is_wanted = True
 
     def held_up(self, duration_us: int, now: int) -> None:
-        """Takes in that a long command has ended. No part could be taken while it ran."""
+        """Records how long a command ran, during which no part could be taken."""
         if self._walk is not None or self._gives_way:
             self._held_up_us += duration_us
             if self._held_up_us > MAX_HELD_UP_US:
@@ -69,7 +65,7 @@ class SnapshotTaker:
         self._is_wanted = True
 
     def want_at_once(self) -> None:
-        """Requests a snapshot for an operator, who may have made space after a failure."""
+        """Requests a snapshot for an operator, who may have freed space after a failure."""
         self._is_wanted = True
         if self.has_failed:
             self.has_failed = False
@@ -104,7 +100,7 @@ class SnapshotTaker:
 
         Args:
             raft_state_bytes: how much Raft state the disk holds.
-            now: in microseconds.
+            now: monotonic time in microseconds.
             brings_up_a_follower: see `Raft.brings_up_a_follower`.
         """
         if self._walk is not None or self._part_is_out or now < self._not_before:
@@ -123,21 +119,21 @@ class SnapshotTaker:
         """Begins a snapshot.
 
         Args:
-            metadata: it covers everything applied so far.
-            sections: the state as of now.
+            metadata: describes the last entry applied.
+            sections: the sections of the current state.
         """
         self._is_wanted = False
         self._applied_bytes = self._applied_steps = self._held_up_us = 0
         self._walk = SnapshotWalk(metadata, sections)
 
     def abandon(self) -> None:
-        """Drops the present snapshot, because a newer one was received."""
+        """Drops the current snapshot, because a newer one was received."""
         self._walk = None
         self._applied_bytes = self._applied_steps = self.has_priority_until = 0
         self.has_failed = False
 
     def give_way(self) -> None:
-        """Leaves the state to another walk until `go_on`; that gets a snapshot's share of the time.
+        """Lets a digest walk the state until `go_on`, with a snapshot's share of the time.
 
         A snapshot that is under way is dropped, and begins again afterwards.
         """
@@ -146,7 +142,7 @@ class SnapshotTaker:
             self._walk, self._is_wanted = None, True
 
     def go_on(self) -> None:
-        """Takes in that the other walk has ended."""
+        """Allows snapshots again after the digest has ended."""
         self._gives_way, self.has_priority_until = False, 0
 
     # ------------------------------------------------------------------ how fast
@@ -158,12 +154,12 @@ class SnapshotTaker:
 
     @property
     def bytes_taken(self) -> int:
-        """How many bytes of that snapshot were taken so far."""
+        """How many bytes of the current snapshot have been taken so far."""
         return 0 if self._walk is None else self._walk.bytes_taken
 
     @property
     def is_behind(self) -> bool:
-        """Whether the log has grown by more than is allowed since the present snapshot began."""
+        """Whether the log has grown by more than is allowed since the current snapshot began."""
         walk, most = self._walk, self._settings.max_growth_bytes
         if walk is None or most is None:
             return False
@@ -182,7 +178,7 @@ class SnapshotTaker:
             section = self._next_section(walk)
             if section is None:
                 is_last = True
-            elif not section:  # the state had to tidy up, which is enough for one time
+            elif not section:  # the state has spent this step on cleaning up
                 break
             else:
                 sections.append(section)
@@ -210,7 +206,7 @@ class SnapshotTaker:
             raise
 
     def written(self, now: int) -> None:
-        """Takes in that a part is on the disk. After the last part the snapshot is durable."""
+        """Records that a part has been written. After the last part the snapshot is durable."""
         self._part_is_out = False
         if self._walk is not None and self._walk.is_whole:
             self._walk = None
@@ -221,7 +217,7 @@ class SnapshotTaker:
         self._not_before = now + (self._settings.pause_us if pauses else 0)
 
     def failed(self, now: int) -> None:
-        """Takes in that there was no space. The old snapshot stays, and a new one follows later."""
+        """Records that the disk was full. Keeps the old snapshot, and schedules a retry."""
         self._part_is_out = False
         self._walk = None
         self._is_wanted = True

@@ -1,8 +1,8 @@
-"""The replicated state that a server uses, the one that it restores, and old ones to be freed.
+"""The replicated state that a node uses, the one that it restores, and old ones to be freed.
 
-A snapshot is restored section by section into a new state, while the old one goes on answering.
-Freeing millions of keys takes long too, so old states are freed a little in each turn. What
-commands have removed is freed more slowly, because all servers do that at the same time.
+A snapshot is restored section by section into a new state, while the old one keeps answering.
+Freeing millions of keys takes long too, so old states are freed a little in each turn. Data that
+commands have removed is freed more slowly, because all nodes do that at the same time.
 """
 
 from collections.abc import Callable, Iterator
@@ -12,18 +12,20 @@ from typing import Generic
 from quorate.replica.replicated_state import QueryT, ReplicatedState, ResultT
 
 FREEING_PAUSE_US = 20_000
-"""The time from one step to the next while what commands have removed is freed: about 30,000 keys a
-second. With shorter pauses, commands wait noticeably longer."""
+"""The pause between two steps of freeing removed data.
+
+It allows about 30,000 keys a second. With shorter pauses, commands wait noticeably longer.
+"""
 
 
 class StateInUse(Generic[QueryT, ResultT]):
-    """Holds the state and replaces it by a restored one.
+    """Holds the state and replaces it with a restored one.
 
     Args:
         new_state: makes an empty state.
 
     Attributes:
-        state: as of the last entry applied.
+        state: the state as of the last entry applied.
         restored_bytes: how much of the snapshot being restored was read.
     """
 
@@ -48,14 +50,14 @@ class StateInUse(Generic[QueryT, ResultT]):
         return max(self.state.level, self._restoring.level if self._restoring is not None else 1)
 
     def begin_restoring(self, now: int) -> None:
-        """Begins with a new snapshot; one that is being restored is dropped."""
+        """Starts to restore a snapshot, and drops any restore in progress."""
         if self._restoring is not None:
             self._drop(self._restoring, now)
         self._restoring = self._new_state()
         self.restored_bytes = 0
 
     def restore(self, section: bytes, now: int) -> bool:
-        """Takes in the next section; returns whether it was the last and the new state is in use.
+        """Restores the next section; returns whether it was the last and the new state is in use.
 
         Raises:
             ValueError: the bytes are not the next section of a snapshot.
@@ -74,7 +76,7 @@ class StateInUse(Generic[QueryT, ResultT]):
         self._last_turn = now
 
     def free_old(self, now: int) -> None:
-        """Frees a little of what is not needed any more."""
+        """Takes one step in freeing old states and removed data."""
         self._last_turn = now
         if now >= self._next_step_at:
             self._next_step_at = now + FREEING_PAUSE_US

@@ -1,4 +1,4 @@
-"""What a state machine needs to be replicated.
+"""The interface that a state machine implements in order to be replicated.
 
 The key/value table is one such machine. Sessions, which work with any machine, make each command
 take effect exactly once.
@@ -16,41 +16,41 @@ ResultT_co = TypeVar("ResultT_co", covariant=True)
 
 @runtime_checkable
 class LeveledMachine(Protocol):
-    """What a machine has in addition if its rules or its state depend on level and date."""
+    """The additional interface of a machine that depends on the feature level and the date."""
 
     dropped_reply: bytes
-    """Answers a repeated write whose own reply is not kept any more; a few bytes."""
+    """A short reply for a repeated write whose stored reply was evicted."""
 
     entry_steps: int
-    """How much work the commands of the present entry have done, in steps of about 0.1 µs."""
+    """How much work the commands of the current entry have done, in steps of about 0.1 µs."""
 
     is_entry_spent: bool
-    """Whether the commands of the present entry have worked for so long that no more are applied.
+    """Whether the current entry has used up its budget, so that no more commands are applied.
 
-    Reads wait while a server applies an entry. This follows from state and entry alone.
+    Reads wait while a node applies an entry. The value depends only on the state and the entry.
     """
 
     @property
     def stored_reply_bytes(self) -> int | None:
-        """A lower limit on the stored replies of clients, from the state alone; None for none."""
+        """A tighter limit on clients' stored replies, derived only from the state; or None."""
         ...
 
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
-        """Begins with the next entry, or with the sections of a snapshot.
+        """Prepares for the next entry, or for the sections of a snapshot.
 
         Args:
-            index: of the entry.
+            index: the index of the entry.
             date_ms: the stored date of the entry (`Calendar`), in milliseconds since 1970.
-            level: the rules by which its commands are executed.
+            level: the feature level at which its commands are executed.
         """
         ...
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
-        """Takes in what clients' dates are ahead of stored ones, since the entry of this index."""
+        """Sets how far shown dates are ahead of stored ones, from the entry at `index` on."""
         ...
 
     def set_date(self, date_ms: int) -> None:
-        """Takes in the present date for reads. It is no earlier than that of the last entry."""
+        """Sets the current date for reads. It is no earlier than that of the last entry."""
         ...
 
     @property
@@ -59,16 +59,16 @@ class LeveledMachine(Protocol):
         ...
 
     def free(self) -> bool:
-        """Frees some memory of what commands have removed. Returns whether there is more."""
+        """Frees some of the data that commands have removed; returns whether more remains."""
         ...
 
 
 class StateMachine(Protocol[QueryT_contra, ResultT_co]):
     """A deterministic machine: its state and replies follow from the commands applied.
 
-    Every server applies the same commands in the same order, and must get the same state to the
+    Every node applies the same commands in the same order, and must get the same state to the
     last byte. So a machine depends on nothing but its state and the command: no clock, no
-    randomness, no environment, no configuration that could differ between servers, no order that
+    randomness, no environment, no configuration that could differ between nodes, no order that
     depends on addresses or hash seeds (as when iterating over a set). A limit that can change a
     result is part of the state.
 
@@ -80,10 +80,10 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
         """Executes an encoded command and returns its encoded reply.
 
         A command that fails or cannot be decoded gets a reply that says so, the same on every
-        server. The reply is stored until the client has acknowledged it, so keep it small.
+        node. The reply is stored until the client has acknowledged it, so keep it small.
 
         It never raises, whatever the bytes. The command is in the log, so an exception stops every
-        server at every start, with an `ApplyError` that says where the command stands.
+        node at every start, with an `ApplyError` that gives the command's place in the log.
         """
         ...
 
@@ -94,7 +94,7 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
     def snapshot(self) -> Iterator[bytes]:
         """Returns the whole state as of this call, in sections of about `SECTION_BYTES`.
 
-        A section may be larger for a single large item. The machine goes on applying commands while
+        A section may be larger for a single large item. The machine keeps applying commands while
         the sections are fetched, and the sections keep the state as of the call. No call takes
         long, this one included: a large state is encoded as it is fetched. An empty section holds
         nothing, and gives a machine time to clean up.
@@ -105,13 +105,13 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
         ...
 
     def restore(self, section: bytes) -> None:
-        """Takes in one section of a snapshot, in order, without the empty ones.
+        """Restores one section of a snapshot. Sections arrive in order, without the empty ones.
 
         It is called on a new machine before anything else. A machine that got only a part of the
         sections is dropped.
 
         Raises:
-            ValueError: the bytes are no section of a snapshot. The state is then undefined.
+            ValueError: the bytes are not a section of a snapshot. The state is then undefined.
         """
         ...
 
@@ -124,9 +124,9 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
         ...
 
     def digest(self) -> bytes:
-        """Returns a checksum of the whole state, to compare servers.
+        """Returns a checksum of the whole state, to compare nodes.
 
-        It is the same on every server that applied the same commands, although their snapshots may
-        have another order. It may take long.
+        It is the same on every node that applied the same commands, although their snapshots may be
+        ordered differently. It may take long.
         """
         ...

@@ -1,7 +1,7 @@
-"""Operations on their way into the log: proposed by this leader, or forwarded to another server.
+"""Operations on their way into the log: proposed by this leader, or forwarded to another node.
 
 Each submission is one attempt and ends with one outcome. An entry is identified by index *and
-term*: if another entry is committed at the index, the operation was not executed. When this server
+term*: if another entry is committed at the index, the operation was not executed. When this node
 stops leading, every submission that still waits is reported as interrupted, so no caller hangs or
 gets the result of another entry.
 """
@@ -37,11 +37,11 @@ from quorate.replica.settings import ReplicaLimits
 
 
 class Submissions:
-    """The operations of one server that have no outcome yet.
+    """The operations of one node that have no outcome yet.
 
     Args:
-        raft: proposes and forwards.
-        limits: of this server.
+        raft: proposes entries, and forwards batches to the leader.
+        limits: this node's limits on batches and on bytes in flight.
     """
 
     def __init__(self, raft: Raft, limits: ReplicaLimits) -> None:
@@ -72,9 +72,9 @@ class Submissions:
     def has_room(self) -> bool:
         """Whether more operations should be submitted now.
 
-        While many bytes are on their way to another leader, perhaps over a slow line, operations
-        that were not submitted can still be withdrawn. A leader with too much that is not committed
-        would encode and refuse them again and again.
+        While many bytes are on their way to another leader, perhaps over a slow link, operations
+        that were not submitted can still be withdrawn. A leader with too many uncommitted bytes
+        would encode and refuse them repeatedly.
         """
         if self._raft.is_leader:
             return self._proposed_bytes < self._limits.max_uncommitted_bytes
@@ -104,7 +104,7 @@ class Submissions:
     # ------------------------------------------------------------------ into the log
 
     def propose(self, now: int) -> None:
-        """Proposes the queued operations if this server leads, else forwards them to the leader."""
+        """Proposes the queued operations if this node leads, else forwards them to the leader."""
         queue, self._queue = self._queue, []
         self._batches += _batches(queue, self._limits.max_batch_bytes)
         while self._batches and self._may_send:
@@ -122,9 +122,9 @@ class Submissions:
                 self._outcomes += [NotProposed(ticket) for ticket in tickets]
 
     def propose_forwarded(self, proposal: ForwardedProposal, now: int) -> None:
-        """Proposes a batch of another server, or refuses it.
+        """Proposes a batch of another node, or refuses it.
 
-        Every server will apply the entry and trust it, so the batch is checked first.
+        Every node will apply the entry and trust it, so the batch is checked first.
         """
         if not is_valid_batch(proposal.data) or not self._propose(proposal.data, proposal, now):
             self._raft.answer_forward(proposal, None)
@@ -139,10 +139,10 @@ class Submissions:
         self._proposed_bytes += len(data)
         return True
 
-    # ------------------------------------------------------------------ what became of them
+    # ------------------------------------------------------------------ outcomes
 
     def applied(self, entry: Entry, results: tuple[OperationResult, ...]) -> None:
-        """Reports the results of an entry that was just applied, if this server proposed it."""
+        """Reports the results of an entry that was just applied, if this node proposed it."""
         proposed = self._proposed.pop(entry.index, None)
         if proposed is None:
             return
@@ -214,7 +214,7 @@ def _batches(queue: Batch, max_bytes: int) -> list[Batch]:
 
 
 def _results_of(batch: Batch, data: bytes) -> tuple[OperationResult, ...] | None:
-    """Decodes another server's results; None if they do not fit this batch."""
+    """Decodes another node's results; None if they do not fit this batch."""
     try:
         results = decode_results(data)
     except DecodeError:

@@ -4,13 +4,13 @@ The command that starts a new cluster may be given at each start, so it is also 
 was lost. Raft is not safe with such a node: it has forgotten its votes and its entries. Two rules
 keep a cluster to one history.
 
-**An empty node votes only in a founding that names its data directory.** Each hello tells whether
+**An empty node votes only in a founding that names its data directory.** Each hello states whether
 the sender has data, and its `Origin`. From the hellos of the members, an empty node chooses:
 
 1. If a member has data, of any cluster id, the node founds nothing. It takes that member's origin,
    and follows a leader. It votes if the origin names it, and otherwise from its first entry on.
 2. If not, it waits until all members have answered. After its own time limit, which `--rejoin`
-   takes away, a majority is enough. Answers to another node do not count: they may be older than
+   disables, a majority is enough. Answers to another node do not count: they may be older than
    the loss of this node's disk.
 3. It agrees to a founding that it or another member has agreed to already, if a majority of the
    named directories still answers. Without such a founding, it names all members that answer.
@@ -18,25 +18,26 @@ the sender has data, and its `Origin`. From the hellos of the members, an empty 
 A directory that a founding names existed before that founding, so it has forgotten nothing of it.
 The first leader needs a majority of these directories, which makes Raft's proof hold: one founding
 has one history. A directory that it does not name may replace one that has acknowledged entries.
-So it has no vote while it is empty, and gets no entry before a members' list that names it is
-committed without its help (`PeerAdmission.link_for_messages`). Each later leader has that list, and
-refuses another directory of that node. A node that joins has no part in a founding.
+So it has no vote while it is empty, and gets no entry before a member list that names it is
+committed without its help (`PeerAdmission.link_for_messages`). Every later leader has that list,
+and refuses another directory of that node. A node that joins has no part in a founding.
 
 Without the time limit, a second founding needs a majority of lost disks. Its first leader has the
-vote of a node that had stored each committed entry of the first, so of a new directory. That
-directory has heard every member say later that it is empty.
+vote of a node that had stored each committed entry of the first, and that node must now have a new
+directory. That directory has heard from every member, at a later time, that the member is empty.
 
-**Nodes of two foundings take nothing from each other.** The rule above cannot see a member that is
-down, so a majority without data may found a second cluster after the time limit. That founding
-names other directories, so it has another identity. A node stores its origin before it uses it, and
-keeps it from its first entry on. It ignores messages from another origin, and two nodes with data
-refuse each other (`wire.peer_hello`). An empty node that changes its origin keeps term and vote.
+**Nodes of different foundings accept nothing from each other.** The rule above cannot see a member
+that is down, so a majority without data may found a second cluster after the time limit. That
+founding names other directories, so it has another identity. A node stores its origin before it
+uses it, and keeps it from its first entry on. It ignores messages from another origin, and two
+nodes with data refuse each other (`wire.peer_hello`). An empty node that changes its origin keeps
+term and vote.
 
-A hello is sent once on each link, so a node that changes its origin makes its links anew.
+A hello is sent once on each link, so a node that changes its origin reconnects.
 
-Nodes of earlier releases know no origin. A founding with such a node has no identity, like the
-clusters that they have founded. With level 7 each node computes one from the entry that sets the
-level. A node that gets a snapshot in place of that entry learns the identity from a hello.
+Nodes of earlier releases do not know about origins. A founding with such a node has no identity,
+like the clusters that they have founded. With level 7 each node computes one from the entry that
+sets the level. A node that gets a snapshot in place of that entry learns the identity from a hello.
 """
 
 from collections import Counter
@@ -54,19 +55,19 @@ from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
 
 ANSWER_LASTS_US = 5_000_000
-"""How long a member without a link still counts as answering. Links are made anew in less."""
+"""How long a member without a link still counts as answering. Reconnecting takes less time."""
 
 
 class Founding:
     """Chooses the origin of one node. `PeerAdmission` feeds it, and has the origin stored.
 
     Args:
-        identity: of the data directory.
-        replica: of this node.
-        level: learns which levels the founders know.
+        identity: the identity stored in the node's data directory.
+        replica: this node's replica.
+        level: is given the feature levels that the founders announce.
 
     Attributes:
-        origin: the present one; read-only.
+        origin: the origin chosen so far; read-only.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class Founding:
 
     @property
     def members_with_data(self) -> list[NodeId]:
-        """The nodes that forbid a founding."""
+        """The nodes known to have data, which rules out a founding."""
         greeting = {node for node, hello in self._hellos.items() if hello.shows_data}
         return sorted(greeting | self._refusing_with_data)
 
@@ -109,27 +110,27 @@ class Founding:
         theirs, mine = hello.origin.identity, self.origin.identity
         return theirs not in ("", mine) and (bool(mine) or not self.has_data)
 
-    # ------------------------------------------------------------------ what goes in
+    # ------------------------------------------------------------------ events
 
     def greeted(self, hello: Hello, now: int) -> None:
-        """Takes in the hello of another node of a cluster with this id, refused or not."""
+        """Records the hello of another node with this cluster id, even if it was refused."""
         node = hello.sender
         if self.has_data:
             return
         self._refusing_with_data.discard(node)
         self._hellos.pop(node, None)
         self._answered_at.pop(node, None)
-        # Any program can claim to be some node, so those that are no founders have a limit.
+        # Any program can claim to be some node, so the number of non-founders is limited.
         if self._members.is_voter(node) or (hello.shows_data and len(self._hellos) < MAX_MEMBERS):
             self._hellos[node], self._answered_at[node] = hello, now
 
     def refused_by_data(self, node: NodeId) -> None:
-        """Takes in that a node with data has refused this one at the address of a member."""
+        """Records that a node with data has refused this one at the address of a member."""
         if self._members.is_voter(node):
             self._refusing_with_data.add(node)
 
     def accepted_by(self, hello: Hello) -> None:
-        """Learns the identity that the cluster has got while this node had data but none."""
+        """Adopts the cluster's identity from a peer, if this node has data but no identity."""
         if self.has_data and not self.origin.identity and hello.has_data and hello.origin.identity:
             self.origin = hello.origin
 
@@ -154,11 +155,11 @@ class Founding:
     # ------------------------------------------------------------------ the decision
 
     def review(self, linked: Collection[NodeId], now: int) -> None:
-        """Chooses the origin of an empty node, and lets the node vote or not.
+        """Chooses the origin of an empty node, and decides whether the node may vote.
 
         Args:
             linked: the nodes with which there is a link.
-            now: microseconds of a monotonic clock.
+            now: monotonic time in microseconds.
         """
         if self.has_data:
             return
@@ -213,7 +214,7 @@ class Founding:
         )
 
     def _origin_of_data(self, answers: dict[NodeId, Hello]) -> Origin:
-        """Returns the origin, of those with data, that has the most votes for a leader."""
+        """Returns the origin with the most potential votes, among those of nodes with data."""
         origins = [self._origin_of(hello) for hello in answers.values() if hello.shows_data]
         holders = Counter(origin.identity for origin in origins)
         empty = {node: hello.data_id for node, hello in answers.items() if not hello.shows_data}
@@ -221,12 +222,12 @@ class Founding:
 
         def rank(origin: Origin) -> tuple[int, str, bool]:
             votes = holders[origin.identity] + len(empty.items() & origin.founders.items())
-            return votes, origin.identity, origin == self.origin  # all nodes break a tie alike
+            return votes, origin.identity, origin == self.origin  # the same order on all nodes
 
         return max(origins, key=rank, default=self.origin)
 
     def _origin_of(self, hello: Hello) -> Origin:
-        """Returns the origin of a node, also of one of an earlier release that this one names."""
+        """Returns a node's origin; for a founder of an earlier release, this node's own origin."""
         is_named = self.origin.founders.get(hello.sender) == hello.data_id
         return self.origin if hello.has_data is None and is_named else hello.origin
 

@@ -1,10 +1,11 @@
-"""Which level the cluster has, and when it gets a later one.
+"""Tracks the cluster's feature level, and raises it.
 
-A level stands for everything that an entry of the log can mean (`wire.announcement`). Nodes that do
-not know the level in force are refused. So the operator raises the level of a cluster. A cluster
-that was never written to takes a later one by itself, if that keeps out no node that has served.
+A level defines the meaning of every log entry (`wire.announcement`). Nodes that do
+not know the level in force are refused. Raising the level is therefore the operator's decision.
+Only a cluster that was never written to raises it automatically, and only if that locks out no node
+that has served.
 
-A draft is for new clusters. One that has a released level gets it only if all members preview it.
+Drafts are for new clusters. A cluster at a released level gets one only if all members preview it.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -34,15 +35,15 @@ class ClusterLevel:
     """Raises the level of a cluster.
 
     Args:
-        replica: of this node.
-        levels: that this node knows.
-        log: with which it starts.
-        date_ms: what this machine's clock shows at `now`, in milliseconds since 1970.
-        now: microseconds of the monotonic clock.
+        replica: this node's replica.
+        levels: the feature levels that this node knows.
+        log: the entries in the log at startup.
+        date_ms: this machine's Unix time at `now`.
+        now: monotonic time in microseconds.
 
     Attributes:
-        levels: see above.
-        started_at: the `now` of the node's start.
+        levels: the feature levels that this node knows.
+        started_at: the monotonic time at which the node started.
         dates: the clocks of the members.
         is_latest: whether the latest of `levels` is in force, so that nothing changes any more.
 
@@ -71,7 +72,7 @@ class ClusterLevel:
         self._last_change = (0, 1)  # index and level of the last entry that sets the level
         self._last_seen = replica.raft.last_index
         self._note_changes(log)
-        # Not only when the entry is applied: the other nodes refuse this one, so it may never be.
+        # Check now: the other nodes refuse this one, so the entry may never be applied.
         for change in [decode_level(entry.data) for entry in log if entry.kind is EntryKind.LEVEL]:
             if change.level <= levels.highest:
                 check_level(change.level, change.draft, latest=levels.highest)
@@ -91,8 +92,8 @@ class ClusterLevel:
         """The level by which commands are parsed.
 
         A node that has just started has not applied its log yet, and must not refuse commands that
-        the cluster has. They wait, as all do, until it has caught up. A new cluster has no level
-        before its first leader has set it, with the second entry.
+        the cluster has. Like all commands, they wait until it has caught up. A new cluster has no
+        level before its first leader has set it, with the second entry.
         """
         if self.is_latest:
             return self.levels.highest
@@ -110,16 +111,16 @@ class ClusterLevel:
         return max(replica.coming_level, level if replica.state.last_applied < index else 1)
 
     def date_ms(self, now: int) -> int:
-        """Returns the date by most clocks, or by that of this node if they do not agree."""
+        """Returns the Unix time on which a majority agrees, or else this node's own."""
         majority_date = self.dates.majority_date(now)
         return self.dates.own_clock_ms(now) if majority_date is None else majority_date
 
     def announced(self, node: NodeId, levels: Levels) -> None:
-        """Notes the levels that another server knows."""
+        """Records the levels that another node knows."""
         self._announced[node] = levels
 
     def latest_of(self, node: NodeId) -> int | None:
-        """Returns the latest level that a member offers; None if it was not heard yet.
+        """Returns the latest level that a member offers; None if it has not announced any.
 
         That is a draft only if the member previews it, or the cluster has it already.
         """
@@ -130,7 +131,7 @@ class ClusterLevel:
         return levels.highest if levels.highest <= self._coming else levels.offered
 
     def begin_turn(self, now: int) -> None:
-        """Raises the level of a cluster that was never written to, and takes in new entries."""
+        """Raises the level of a cluster that was never written to, and scans new entries."""
         if self.is_latest:
             return
         self.is_latest = self.present == self.levels.highest
@@ -147,7 +148,7 @@ class ClusterLevel:
                 self._last_change = (entry.index, decode_level(entry.data).level)
 
     def _aim(self, levels: Levels) -> int:
-        """Returns the latest level that a member of these levels lets an unused cluster take."""
+        """Returns the latest level that an unused cluster may take, given one member's levels."""
         shared = self.levels.latest_shared(levels)
         return shared if self._coming == 1 else min(shared, levels.offered)
 
@@ -163,7 +164,7 @@ class ClusterLevel:
             self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
 
     def _level_without_consent(self) -> int:
-        """Returns the latest level that keeps out no node that has served.
+        """Returns the latest level that locks out no node that has served.
 
         When the first leader of a cluster begins, no node has served yet, and those that have not
         connected by then do not count. Later, one that does not answer may be of an earlier
@@ -183,15 +184,15 @@ class ClusterLevel:
         """Raises the level of the cluster to the latest one that a member offers.
 
         Args:
-            now: the present time.
-            leader_address: where clients reach the leader, if it is known.
+            now: monotonic time in microseconds.
+            leader_address: the leader's client address, if it is known.
 
         Returns:
             Whether there was anything to raise.
 
         Raises:
-            CommandError: this node does not lead, a member does not offer that level or was not
-                heard, or the members' clocks differ.
+            CommandError: this node does not lead, a member does not offer that level or has not
+                announced its levels, or the members' clocks differ.
         """
         if not self._raft.is_leader:
             raise CommandError(leader_address or "no leader is known", code="NOTLEADER")

@@ -23,19 +23,19 @@ class LinkStates:
         self._links: dict[int, _Link] = {}
 
     def note_made(self, peer: int) -> None:
-        """Notes a new connection."""
+        """Records a new connection."""
         link = self._links.setdefault(peer, _Link())
         link.trouble, link.is_refused = "", False
 
     def note_failure(self, peer: int, trouble: str, now: int, *, is_refused: bool) -> None:
-        """Notes that a connection was lost, or that an attempt to open one has failed."""
+        """Records that a connection was lost, or that an attempt to open one has failed."""
         link = self._links.setdefault(peer, _Link())
         if not link.trouble and not is_refused:
             link.lost_at.append(now)
         link.trouble, link.is_refused = trouble, is_refused
 
     def forget(self, peer: int) -> None:
-        """Drops what is known about a node that is no member."""
+        """Drops what is known about a node that is not a member."""
         self._links.pop(peer, None)
 
     def describe(self, peer: int, now: int) -> LinkStatus:

@@ -1,13 +1,12 @@
-"""Changes of the members that an operator orders with `QUORATE.MEMBER`.
+"""Membership changes that an operator requests with `QUORATE.MEMBER`.
 
 Only the leader executes them. Each becomes one entry of the log, and is answered when the entry is
-appended; the leader's status tells when it is committed. A number may pass from one member to the
-next, so a command can name its member by the data id too; `node.cluster.orders` deals with late
-commands.
+appended; the leader's status shows when it is committed. A node id may be reused by a later member,
+so a command can name its member by the data id too; `node.cluster.orders` deals with late commands.
 
 The leader also completes the configuration by itself: the members that a cluster is started with
 are known by their addresses only. When a member reports its data directory, the leader adds that to
-the configuration, so that all servers agree on it.
+the configuration, so that all nodes agree on it.
 """
 
 from collections.abc import Mapping
@@ -29,8 +28,8 @@ class Members:
     """Changes the members of the cluster.
 
     Args:
-        replica: of this node.
-        data_ids: the last known data directory of each server.
+        replica: this node's replica.
+        data_ids: the last known data directory of each node.
     """
 
     def __init__(self, replica: Replica[Query, Reply], data_ids: Mapping[NodeId, str]) -> None:
@@ -40,12 +39,12 @@ class Members:
         self._complete: Configuration | None = None  # has every known data id
 
     def identified(self, node: NodeId, data_id: str) -> None:
-        """Notes the data directory of another server, which was accepted as that server."""
+        """Records the data directory of another node, which was accepted as that node."""
         self._data_ids[node] = data_id
         self._complete = None
 
     def complete(self, now: int) -> None:
-        """Adds missing data ids to the configuration, if this server leads."""
+        """Adds missing data ids to the configuration, if this node leads."""
         configuration = self._raft.configuration
         if configuration is self._complete or not self._raft.is_leader:
             return
@@ -71,7 +70,7 @@ class Members:
         return member
 
     def check_data_id(self, node: NodeId, data_id: bytes) -> None:
-        """Refuses an order that was meant for an earlier member with this number."""
+        """Refuses an order that was meant for an earlier member with this id."""
         member = self._raft.configuration.member(node)
         if member is not None and member.data_id.encode() != data_id:
             raise CommandError(
@@ -93,7 +92,7 @@ class Members:
         self._change(self._with_promoting(node), now)
 
     def move(self, member: Member, now: int) -> None:
-        """Gives a member other addresses."""
+        """Changes the addresses of a member."""
         self._check_addresses(member)
         self._change(self._raft.configuration.with_member(member), now)
 
@@ -176,8 +175,8 @@ class Members:
     def _lead_no_more_if_removed(self, configuration: Configuration, now: int) -> None:
         """Hands leadership over before a leader is removed.
 
-        A leader could remove itself (dissertation §4.2.2), but could not tell its clients then what
-        became of their commands.
+        A leader could remove itself (dissertation §4.2.2), but could then not report the outcome of
+        its clients' commands.
         """
         if configuration.member(self._raft.me) is not None:
             return

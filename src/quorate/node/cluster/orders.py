@@ -1,6 +1,6 @@
-"""Stamps, by which an operator's order that arrives late does nothing.
+"""Stamps that keep an order (an operator's command to the leader) from being executed late.
 
-A network can deliver an order long after its sender has repeated it, or has ended. So the leader's
+A network can deliver an order long after its sender has retried it or exited. So the leader's
 status has a stamp, and the sender returns that with the order. The leader executes the order only
 in the state that the sender has seen: in the same term, with the same members, and soon afterwards.
 
@@ -13,11 +13,11 @@ from quorate.raft.server_state import ServerState
 
 STAMP_LIFE_US = 10_000_000
 TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
-"""Error codes after which the order may be accepted a moment later, with a new stamp."""
+"""Error codes after which the order may be accepted shortly afterwards, with a new stamp."""
 
 
 def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
-    """Returns the last words of an order to this leader; none if its release does not know them.
+    """Returns the arguments that make an order conditional; none for an older leader.
 
     Args:
         leader: the status on which the order was decided.
@@ -67,5 +67,5 @@ class OrderStamps:
 
     @property
     def _state(self) -> str:
-        """The data id keeps an order from another cluster at the same address."""
+        """What a stamp is valid for. The data id rules out another cluster at this address."""
         return f"{self._info.data_id}/{self._raft.current_term}/{self._raft.membership.index}"

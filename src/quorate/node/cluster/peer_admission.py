@@ -1,19 +1,19 @@
-"""Decides which servers this one talks to, and where it connects to them. It does no I/O.
+"""Decides which nodes this one talks to, and where it connects to them. It does no I/O.
 
-There is one link for each direction of each pair of servers: a server sends on the links that it
-opened and receives on those that the other server opened. A hello arrives, a link is lost, the
+There is one link for each direction of each pair of nodes: a node sends on the links that it
+opened and receives on those that the other node opened. A hello arrives, a link is lost, the
 members change: each call here takes one such event and queues decisions, which `take_decisions`
 returns in the order in which they are to be carried out.
 
-This server connects to the members, and to every server that has connected to it: one that is no
-member by this server's list may be one by a newer list. Each server is called at the address that
-it announces itself, until the members' list changes that address. If that fails, the other known
-addresses are tried: the one that it announced on its present link, and the one that the operator
-gave. So a server whose address has changed only has to connect to the others.
+This node connects to the members, and to every node that has connected to it: a node that is
+missing from this node's member list may be in a newer one. Each node is dialed at the address that
+it announces itself, until the member list changes that address. If that fails, the other known
+addresses are tried: the one that it announced on its current link, and the one that the operator
+gave. So a node whose address has changed only has to connect to the others.
 
 Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`. With TLS,
 `why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
-go to `Founding`, which chooses the origin that this server announces.
+go to `Founding`, which chooses the origin that this node announces.
 """
 
 from collections.abc import Mapping
@@ -54,19 +54,19 @@ from quorate.wire.peer_hello import (
 )
 
 MAX_PENDING_HANDSHAKES = 16
-"""Incoming links without a hello yet. One more, and the oldest of them is closed.
+"""The limit on incoming links that have not sent a hello. Beyond it, the oldest is closed.
 
-Not the newest: a server sends its hello as soon as it is connected, so the oldest is most likely no
-server, and many such connections must not keep servers out.
+A node sends its hello as soon as it is connected, so the oldest link is the least likely to be from
+a node, and many such connections must not keep nodes out.
 """
 MAX_NON_MEMBER_PEERS = 16
-"""Accepted servers that are no members by this server's list.
+"""The limit on accepted nodes that are missing from this node's member list.
 
-One more, and the first of them is disconnected and forgotten. A server that this list only lacks
-yet connects again, and is a member soon.
+Beyond it, the oldest is disconnected and forgotten. A real member that the list does not have yet
+reconnects, and soon appears in the list.
 """
 COPY_CERTAIN_AFTER_US = 10_000_000
-"""Two processes with one data directory that are both seen for this long are no restart.
+"""Two processes with one data directory that overlap for this long are copies, not a restart.
 
 A restart is over sooner: the links of a machine that has failed end within 5 s.
 """
@@ -77,8 +77,8 @@ class _Link:
     """An accepted link.
 
     Attributes:
-        hello: of the other server.
-        is_dismissed: one of the two servers has told the other that it was removed.
+        hello: the other node's hello.
+        is_dismissed: whether one of the two nodes has notified the other of its removal.
     """
 
     hello: Hello
@@ -87,7 +87,7 @@ class _Link:
 
 @dataclass(slots=True)
 class _SecondProcess:
-    """A process that connected while another one was connected as the same server."""
+    """A process that connected while another one was connected as the same node."""
 
     life: str
     seen_at: int
@@ -96,17 +96,17 @@ class _SecondProcess:
 
 @dataclass(slots=True)
 class _Peer(Generic[LinkT]):
-    """What is known of another server.
+    """What is known of another node.
 
     Attributes:
-        address: where it listens, by the members' list or by its own hello, whichever is newer.
-        hello: the latest that was accepted.
-        second: the process that was last seen beside the one of `hello`.
-        incoming: the present link on which it sends.
-        outgoing: the present link on which this server sends.
-        keeps_connecting: this server connects to it whenever there is no outgoing link.
-        attempted_address: where the present attempt to connect goes.
-        failed_attempts: counted since `StartConnecting`.
+        address: where it listens, by the member list or by its own hello, whichever is newer.
+        hello: its latest accepted hello.
+        second: the process that was last seen running alongside the sender of `hello`.
+        incoming: the current link on which it sends.
+        outgoing: the current link on which this node sends.
+        keeps_connecting: whether this node connects to it whenever there is no outgoing link.
+        attempted_address: where the current attempt to connect goes.
+        failed_attempts: the number of failed attempts since `StartConnecting`.
     """
 
     address: str = ""
@@ -123,12 +123,13 @@ class PeerAdmission(Generic[LinkT]):
     """Decides about all links of one process.
 
     Args:
-        hello: of this server; `to` and `member_since` are filled in.
-        membership: the members, as this server knows them.
-        data_ids: the data directories of other servers, as they were remembered.
-        given_addresses: where other servers may listen, by the operator. If many have moved while
-            none ran, no server can tell the others.
-        founding: of this server's node. Without it, the server is like one of an earlier release.
+        hello: this node's hello; `to` and `member_since` are filled in for each link.
+        membership: the members, as this node knows them.
+        data_ids: the data directories of other nodes, as they were remembered.
+        given_addresses: the peer addresses that the operator configured. They are needed if many
+            nodes have moved while all were down, because then none can announce its address.
+        founding: chooses this node's origin. Without it, the node behaves like one of an earlier
+            release.
     """
 
     def __init__(
@@ -160,7 +161,7 @@ class PeerAdmission(Generic[LinkT]):
         return decisions
 
     def hello_to(self, peer: NodeId | None, *, date_ms: int = 0) -> Hello:
-        """Returns this server's hello to a peer; `peer` is None on an incoming link."""
+        """Returns this node's hello to a peer; `peer` is None on an incoming link."""
         since = member_since(self._hello.data_id, self._hello.sender, self._membership)
         has_data = None if self._founding is None else self._founding.has_data
         return msgspec.structs.replace(
@@ -168,24 +169,24 @@ class PeerAdmission(Generic[LinkT]):
         )
 
     def listens_to(self, peer: NodeId) -> bool:
-        """Tells whether a server's messages count: not while it has agreed to another founding."""
+        """Whether a node's messages count: not while it has agreed to another founding."""
         link = self.incoming(peer)
         if link is None or self._founding is None:
             return True
         return not self._founding.is_foreign(self._links[link].hello)
 
     def incoming(self, peer: NodeId) -> LinkT | None:
-        """Returns the present link on which a server sends."""
+        """Returns the current link on which a node sends."""
         known = self._peers.get(peer)
         return None if known is None else known.incoming
 
     def outgoing(self, peer: NodeId) -> LinkT | None:
-        """Returns the present link on which a server is sent to."""
+        """Returns the current link on which this node sends to a peer."""
         known = self._peers.get(peer)
         return None if known is None else known.outgoing
 
     def link_for_messages(self, peer: NodeId) -> LinkT | None:
-        """Returns the outgoing link, unless that server has yet to be let in (`founding`)."""
+        """Returns the outgoing link, unless that node has yet to be admitted (`founding`)."""
         link = self.outgoing(peer)
         if link is None:
             return None
@@ -197,7 +198,7 @@ class PeerAdmission(Generic[LinkT]):
         return link if member is not None and member.data_id == hello.data_id else None
 
     def _is_omitted(self, hello: Hello) -> bool:
-        """Tells whether a server was started as a first member, and the founding omits it."""
+        """Whether a node was started as a first member, and the founding omits it."""
         founders = self._hello.origin.founders
         return (
             bool(founders) and not hello.has_joined and founders.get(hello.sender) != hello.data_id
@@ -214,12 +215,7 @@ class PeerAdmission(Generic[LinkT]):
             self._start_connecting(member.id)
 
     def members_changed(self, membership: Membership, now: int) -> None:
-        """Applies the members' list, which is new or has become known to be committed.
-
-        Args:
-            membership: the members.
-            now: microseconds of a monotonic clock, here and below.
-        """
+        """Applies a member list that is new, or is now known to be committed."""
         before = self._membership.configuration
         self._membership = membership
         for member in membership.configuration.members:
@@ -238,21 +234,21 @@ class PeerAdmission(Generic[LinkT]):
                 self._judge_again(link, now)
 
     def level_raised(self, level: int, now: int) -> None:
-        """Refuses servers that do not know this level from now on, and ends their links."""
+        """Refuses nodes that do not know this level from now on, and ends their links."""
         levels = msgspec.structs.replace(self._hello.levels, lowest=level)
         self._hello = msgspec.structs.replace(self._hello, levels=levels)
         if self._founding is not None:
             self._founding.level_raised(level)
             self._store_origin()  # the links stay: the others compute the same identity
             if level >= Since.CLUSTER_IDENTITY and not self._hello.origin.identity:
-                self._decisions += map(CloseLink, self._links)  # new hellos tell it
+                self._decisions += map(CloseLink, self._links)  # new hellos will carry it
         self.members_changed(self._membership, now)
 
     def _judge_again(self, link: LinkT, now: int) -> None:
-        """Ends the link if its server would be refused now."""
+        """Ends the link if its node would be refused now."""
         known = self._links[link]
         node = known.hello.sender
-        # What that server has acknowledged was compared with its hello when it connected.
+        # What that node has acknowledged was compared with its hello when it connected.
         refusal = self._refusal(self.hello_to(None), known.hello, now, acknowledged=None)
         if refusal is None:
             return
@@ -263,11 +259,11 @@ class PeerAdmission(Generic[LinkT]):
                 known.is_dismissed = True
                 self._decisions.append(DismissPeer(link, refusal.reason))
         elif self._is_member(node):
-            # It still gets answers on an outgoing link, unless its number has another server now.
+            # It still gets answers on an outgoing link, unless another node has its id now.
             self._decisions.append(AbortLink(link, refusal.reason))
 
     def dismissal_ended(self, link: LinkT, peer: NodeId) -> None:
-        """Ends the links with a server that was dismissed a moment ago."""
+        """Ends the links with a node that was dismissed shortly before."""
         known = self._links.get(link)
         if known is None:
             self._stop_connecting_to_non_member(peer)
@@ -290,20 +286,20 @@ class PeerAdmission(Generic[LinkT]):
         self._review_founding(now)
 
     def refused_by_data(self, peer: NodeId, now: int) -> None:
-        """Handles the refusal of a server with data, to which this one has connected."""
+        """Handles a refusal by a node with data that this one has connected to."""
         if self._founding is not None:
             self._founding.refused_by_data(peer)
             self._review_founding(now)
 
     def log_begun(self) -> None:
-        """Tells the servers that must know it, by new links, that this one has data now."""
+        """Reconnects to the nodes that have to learn that this one has data now."""
         self._remember_founders()
         for link, known in self._links.items():
             if self._must_learn_of_data(known.hello):
                 self._decisions.append(CloseLink(link))
 
     def _remember_founders(self) -> None:
-        """Lets a leader put the founders' directories in the members' list without a link."""
+        """Lets a leader put the founders' directories in the member list without a link."""
         if self._founding is None or self._hello.has_joined:
             return
         for node, data_id in self._founding.final_origin.founders.items():
@@ -312,13 +308,13 @@ class PeerAdmission(Generic[LinkT]):
                 self._decisions.append(RememberPeer(node, data_id))
 
     def _must_learn_of_data(self, theirs: Hello) -> bool:
-        """Tells whether a server would refuse this one with data, or sends it nothing without."""
+        """Whether a node would refuse this one if it had data, or withholds messages until then."""
         if theirs.has_data is None:
             return False
         return theirs.origin != self._hello.origin or self._is_omitted(self._hello)
 
     def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
-        """Passes a hello to the founding, unless it has reached the wrong server."""
+        """Passes a hello to the founding, unless it has reached the wrong node."""
         is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
         is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
         if self._founding is not None and is_meant and is_peer:
@@ -333,7 +329,7 @@ class PeerAdmission(Generic[LinkT]):
             self._decisions += map(CloseLink, self._links)
 
     def _store_origin(self) -> bool:
-        """Has the origin stored, and announces it from now on; returns whether it has changed."""
+        """Stores and announces the origin from now on; returns whether it has changed."""
         assert self._founding is not None
         origin = self._founding.origin
         if origin == self._hello.origin:
@@ -347,7 +343,7 @@ class PeerAdmission(Generic[LinkT]):
         return True
 
     def _is_out_of_date(self, mine: Hello, theirs: Hello) -> bool:
-        """Tells whether this server's hello on a new link would mislead the other server."""
+        """Whether this node's hello on a new link would mislead the other node."""
         if self._founding is None:
             return False
         has_got_data = self._founding.has_data and not mine.has_data
@@ -358,7 +354,7 @@ class PeerAdmission(Generic[LinkT]):
     # ------------------------------------------------------------------ links
 
     def incoming_opened(self, link: LinkT) -> None:
-        """Handles a link that another server, or any other program, has opened."""
+        """Handles a link that another node, or any other program, has opened."""
         self._pending[link] = None
         if len(self._pending) > MAX_PENDING_HANDSHAKES:
             oldest = next(iter(self._pending))
@@ -375,14 +371,14 @@ class PeerAdmission(Generic[LinkT]):
         *,
         acknowledged: Acknowledged | None,
     ) -> None:
-        """Accepts or refuses the server at the other end of a new link.
+        """Accepts or refuses the node at the other end of a new link.
 
         Args:
-            link: the link.
-            mine: this server's hello on it; `mine.to` is None if the other server opened it.
-            theirs: the other server's hello.
-            now: in microseconds.
-            acknowledged: what that server has acknowledged to this one, if this one leads.
+            link: the new link.
+            mine: this node's hello on it; `mine.to` is None if the other node opened it.
+            theirs: the other node's hello.
+            now: monotonic time in microseconds.
+            acknowledged: what that node has acknowledged to this one, if this one leads.
         """
         self._note_hello(mine, theirs, now)
         refusal = self._refusal(self.hello_to(mine.to), theirs, now, acknowledged)
@@ -413,7 +409,7 @@ class PeerAdmission(Generic[LinkT]):
             self._decisions += [AcceptLink(link), LinkUp(theirs.sender, theirs)]
 
     def _replace_links(self, link: LinkT, theirs: Hello, peer: _Peer[LinkT]) -> None:
-        """Makes an incoming link the present one, and connects to that server if need be."""
+        """Makes an incoming link the current one, and connects to that node if necessary."""
         node = theirs.sender
         if peer.incoming is not None:
             self._decisions.append(CloseLink(peer.incoming))
@@ -432,10 +428,10 @@ class PeerAdmission(Generic[LinkT]):
             self._decisions.append(RetryNow(node))
 
     def removal_reported(self, link: LinkT) -> None:
-        """Handles a refusal of the other server because this one was removed from the cluster.
+        """Handles a peer's notice that this node was removed from the cluster.
 
-        Answers may still come on the link that the other server opened. So the end of this one is
-        no `LinkDown`.
+        Answers may still come on the link that the other node opened. So closing this link does not
+        cause a `LinkDown`.
         """
         known = self._links.get(link)
         if known is not None and self.outgoing(known.hello.sender) == link:
@@ -470,10 +466,10 @@ class PeerAdmission(Generic[LinkT]):
         return known.attempted_address
 
     def attempt_failed(self, peer: NodeId) -> bool:
-        """Handles the failure of the attempt.
+        """Handles a failed attempt to connect.
 
         Returns:
-            Whether it went to the first of the known addresses, where the server should be.
+            Whether it went to the first of the known addresses, where the node should be.
         """
         known = self._peers[peer]
         address, known.attempted_address = known.attempted_address, ""
@@ -481,7 +477,7 @@ class PeerAdmission(Generic[LinkT]):
         return [address] == self._addresses(peer)[:1]
 
     def _addresses(self, node: NodeId) -> list[str]:
-        """Where a server may listen, the likeliest address first."""
+        """Where a node may listen, the likeliest address first."""
         peer = self._peers[node]
         hello = None if peer.incoming is None else self._links[peer.incoming].hello
         announced = "" if hello is None else hello.peer_address
@@ -501,7 +497,7 @@ class PeerAdmission(Generic[LinkT]):
             self._decisions.append(StartConnecting(node))
 
     def _stop_connecting_to_non_member(self, node: NodeId) -> None:
-        """Stops connecting to a server that is no member and has no link to this one either."""
+        """Stops connecting to a node that is not a member and has no incoming link."""
         peer = self._peers.get(node)
         if peer is None or peer.incoming is not None or self._is_member(node):
             return
@@ -515,7 +511,7 @@ class PeerAdmission(Generic[LinkT]):
     # ------------------------------------------------------------------ identities
 
     def members_reported(self, addresses: Mapping[NodeId, str], index: int) -> None:
-        """Notes the peer addresses in a trusted server's list, and the index of that list."""
+        """Records the peer addresses in a trusted node's list, and the index of that list."""
         if index >= self._reported_index:
             self._reported_addresses, self._reported_index = addresses, index
 
@@ -558,7 +554,7 @@ class PeerAdmission(Generic[LinkT]):
         )
 
     def _is_second(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:
-        """Tells whether a process runs beside the one that was accepted before it.
+        """Whether a process runs alongside the one that was accepted before it.
 
         It may run on a copy of the data directory, or be a restart while the loss of the earlier
         process's links has not been noticed yet. After `COPY_CERTAIN_AFTER_US` it is a copy, and
@@ -578,10 +574,10 @@ class PeerAdmission(Generic[LinkT]):
         return second.is_copy
 
     def _remember(self, theirs: Hello) -> None:
-        """Has the data directory remembered of a member that the cluster was started with.
+        """Queues the data directory of an initial member to be stored.
 
-        One that has joined later is known by the members' list or not at all. It may have the
-        number of one that the cluster was started with, and must not be taken for that one.
+        A member that joined later is known only through the member list. It may reuse the id of an
+        initial member, and must not be mistaken for that member.
         """
         node, data_id = theirs.sender, theirs.data_id
         if theirs.has_joined or not self._is_member(node) or self._data_ids.get(node) == data_id:
@@ -590,7 +586,7 @@ class PeerAdmission(Generic[LinkT]):
         self._decisions.append(RememberPeer(node, data_id))
 
     def _forget_non_members(self) -> None:
-        """Keeps to `MAX_NON_MEMBER_PEERS`: any program can claim to be some server."""
+        """Enforces `MAX_NON_MEMBER_PEERS`: any program can claim to be some node."""
         accepted = [
             node
             for node, peer in self._peers.items()
@@ -607,10 +603,10 @@ class PeerAdmission(Generic[LinkT]):
 
 
 def _is_reachable(text: str) -> bool:
-    """Tells whether another server can connect to an announced address.
+    """Whether another node can connect to an announced address.
 
-    One that stands for all addresses of a machine, such as 0.0.0.0, does not: a server that
-    connected to it would reach itself.
+    A wildcard address such as 0.0.0.0 is not reachable: a node that connected to it would reach
+    itself.
     """
     try:
         return not parse_address(text).is_wildcard

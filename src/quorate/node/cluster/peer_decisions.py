@@ -1,4 +1,4 @@
-"""What `PeerAdmission` decides about links with other servers, to be carried out in order."""
+"""What `PeerAdmission` decides about links with other nodes, to be carried out in order."""
 
 from collections.abc import Hashable
 from typing import Generic, TypeAlias, TypeVar
@@ -10,11 +10,11 @@ from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello, PeerRefusal
 
 LinkT = TypeVar("LinkT", bound=Hashable)
-"""What names a link: any object that its owner finds it by."""
+"""Identifies a link: any hashable object that the driver chooses."""
 
 
 class AcceptLink(msgspec.Struct, Generic[LinkT], frozen=True):
-    """Let messages pass; on an incoming link, send this server's hello first."""
+    """Let messages pass; on an incoming link, send this node's hello first."""
 
     link: LinkT
 
@@ -27,9 +27,10 @@ class RefuseLink(msgspec.Struct, Generic[LinkT], frozen=True):
 
 
 class DismissPeer(msgspec.Struct, Generic[LinkT], frozen=True):
-    """Tell a server that was accepted before that it has been removed from the cluster.
+    """Notify a previously accepted node that it has been removed from the cluster.
 
-    It gets answers to what it had sent until then: call `dismissal_ended` after a moment.
+    It still gets answers to the messages that it has sent: call `dismissal_ended` after a short
+    delay.
     """
 
     link: LinkT
@@ -43,27 +44,27 @@ class CloseLink(msgspec.Struct, Generic[LinkT], frozen=True):
 
 
 class AbortLink(msgspec.Struct, Generic[LinkT], frozen=True):
-    """End a link at once, whatever is unsent, and log the reason."""
+    """Close a link immediately, discard unsent data, and log the reason."""
 
     link: LinkT
     reason: str
 
 
 class RememberPeer(msgspec.Struct, frozen=True):
-    """Store durably which data directory a member has, and tell the node."""
+    """Store durably which data directory a member has, and notify the local node."""
 
     peer: NodeId
     data_id: str
 
 
 class RememberOrigin(msgspec.Struct, frozen=True):
-    """Store durably which founding this server belongs to, before anything else is sent."""
+    """Store durably which founding this node belongs to, before anything else is sent."""
 
     origin: Origin
 
 
 class StartConnecting(msgspec.Struct, frozen=True):
-    """Connect to a server now, and again whenever that fails or the link is lost.
+    """Connect to a node now, and again whenever that fails or the link is lost.
 
     An attempt that is under way is abandoned: it goes to an address that is out of date.
     """
@@ -72,31 +73,26 @@ class StartConnecting(msgspec.Struct, frozen=True):
 
 
 class RetryNow(msgspec.Struct, frozen=True):
-    """Don't wait before the next attempt: the server has just shown that it runs."""
+    """Skip the delay before the next attempt: the peer has just shown that it is running."""
 
     peer: NodeId
 
 
 class StopConnecting(msgspec.Struct, frozen=True):
-    """End the outgoing link to a server that is no member, or the attempts to open one."""
+    """End the outgoing link to a node that is not a member, or the attempts to open one."""
 
     peer: NodeId
 
 
 class LinkUp(msgspec.Struct, frozen=True):
-    """Tell the node that messages reach a server.
-
-    Attributes:
-        peer: the server.
-        hello: what it has said of itself.
-    """
+    """Notify the local node that messages now reach a peer, which has sent this hello."""
 
     peer: NodeId
     hello: Hello
 
 
 class LinkDown(msgspec.Struct, frozen=True):
-    """Tell the node that a link of either direction was lost."""
+    """Notify the local node that a link in either direction was lost."""
 
     peer: NodeId
 

@@ -2,8 +2,8 @@
 
 Keys expire by cluster time, which no wall clock can move. Only three things need the clocks: a new
 level, from which on keys have dates; the end of an outage, in which cluster time stood still; and
-an operator's correction. Then the leader takes the date on which a majority of the clocks agrees.
-One clock that is wrong changes nothing.
+an operator's correction. In these cases the leader uses the Unix time on which a majority of the
+clocks agrees, so one wrong clock has no effect.
 """
 
 from typing import NamedTuple
@@ -22,11 +22,11 @@ from quorate.wire.clock_message import ClockAnswer
 from quorate.wire.peer_hello import Hello
 
 AGREEMENT_MS = 2_000
-"""Clocks that differ by no more agree."""
+"""Two clocks agree if they differ by at most this much."""
 MAX_ROUND_TRIP_US = 1_000_000
-"""An answer that took longer says too little about a clock."""
+"""A reading with a longer round trip is too imprecise to use."""
 _JITTER_MS = 20
-"""A reading replaces the last one only if they differ by more, so that `TIME` does not wobble."""
+"""A reading replaces the last one only if they differ by more than this, to keep `TIME` steady."""
 
 CLOCKS_DIFFER = (
     "the clocks of the members differ by more than 2 s: set them first, and restart the nodes that "
@@ -53,14 +53,14 @@ class _DateReading(NamedTuple):
 
 
 class WallClocks:
-    """Keeps each clock as its difference from the monotonic clock of this server.
+    """Keeps each clock as its difference from the monotonic clock of this node.
 
-    If this server's own clock jumps, it was set, or the machine was suspended and its monotonic
+    If this node's own clock jumps, it was set, or the machine was suspended and its monotonic
     clock has stood still. In the second case all earlier readings are behind, so the status leaves
     them out until they are repeated.
 
     Args:
-        replica: of this node. It learns the date on which a majority agrees.
+        replica: this node's replica. It is given the date on which a majority agrees.
     """
 
     def __init__(self, replica: Replica[Query, Reply]) -> None:
@@ -75,7 +75,7 @@ class WallClocks:
     # ------------------------------------------------------------------ clocks
 
     def announced(self, hello: Hello, now: int) -> None:
-        """Takes in the clock of a server that connects, and whether it can be asked again."""
+        """Records the clock of a node that connects, and whether it answers clock requests."""
         self.read(hello.sender, hello.date_ms, now)
         if CLOCKS in hello.features:
             self._earlier_releases.discard(hello.sender)
@@ -83,7 +83,7 @@ class WallClocks:
             self._earlier_releases.add(hello.sender)
 
     def read(self, node: NodeId, clock_ms: int, now: int) -> None:
-        """Notes what the clock of a server shows, in milliseconds since 1970."""
+        """Records what the clock of a node shows, in milliseconds since 1970."""
         if not clock_ms:
             return
         at_zero_ms = clock_ms - now // 1000
@@ -93,7 +93,7 @@ class WallClocks:
         self._at_zero_ms[node], self._read_at[node] = at_zero_ms, now
 
     def answered(self, node: NodeId, answer: ClockAnswer, now: int) -> None:
-        """Takes in a later reading of a clock, which may have been set meanwhile."""
+        """Records a later reading of a clock, which may have been set meanwhile."""
         round_trip_us = now - answer.asked_at
         if not 0 <= round_trip_us <= MAX_ROUND_TRIP_US or answer.asked_at < self._jumped_at:
             return
@@ -106,13 +106,13 @@ class WallClocks:
             self.compare(now)
 
     def compare(self, now: int) -> None:
-        """Tells the replica the date of the majority, after clocks or voters have changed."""
-        # With only level 1 nothing has a date, and logs stay as commit 1ef8e93 writes them.
+        """Passes the majority's date to the replica, after clocks or voters have changed."""
+        # With only level 1 nothing has a date, and logs stay as release 0.1.0 writes them.
         if self._replica.state.latest_level >= Since.DATES:
             self._replica.set_date(self.majority_date(now), now)
 
     def own_clock_ms(self, now: int) -> int:
-        """Returns what the clock of this server shows."""
+        """Returns what the clock of this node shows."""
         return self._at_zero_ms[self._raft.me] + now // 1000
 
     def majority_date(self, now: int) -> int | None:
@@ -148,8 +148,8 @@ class WallClocks:
         return time_ms + state.calendar.offset_ms if time_ms or raft.is_leader else None
 
     def cluster_date(self, now: int) -> int | None:
-        """Returns the cluster's date, which goes on through an election; None if it is unknown."""
-        # A leader of an earlier release does not tell it, and has no correction that a follower
+        """Returns the cluster's date, also during an election; None if it is unknown."""
+        # A leader of an earlier release does not report it, and has no correction that a follower
         # could lack.
         uses_own = self._raft.is_leader or self._raft.leader in self._earlier_releases
         if uses_own and (date_ms := self._own_date(now)) is not None:
@@ -173,11 +173,11 @@ class WallClocks:
 
         Args:
             by_ms: the change that the operator has agreed to. An order that comes late or twice
-                does not fit any more.
-            now: the present time.
-            shifts_deadlines: whether keys keep their times to live. Else the date can only move
-                forward, with the entry that ends an outage, which every level from 2 on has.
-            leader_address: where clients reach the leader, if it is known.
+                no longer matches, and changes nothing.
+            now: monotonic time in microseconds.
+            shifts_deadlines: whether keys keep their times to live. Otherwise the date can only
+                move forward, with the entry that ends an outage, which every level from 2 on has.
+            leader_address: the leader's client address, if it is known.
 
         Returns:
             Whether the date differed from the clocks.

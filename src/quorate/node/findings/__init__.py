@@ -1,4 +1,4 @@
-"""All that can be wrong with a running cluster, as one list (`catalogue.FINDINGS`).
+"""Everything that can be wrong with a running cluster, as one list (`catalogue.FINDINGS`).
 
 A node puts facts into its status. Each finding is a function of that status, defined in the module
 of its subject. `tracker` turns the results into `NodeStatus.findings`, from which the log,

@@ -11,7 +11,7 @@ BEGUN_ANEW = "archive-begun-anew"
 GAP = "archive-gap"
 STOPPED = "archive-stopped"
 ACKNOWLEDGEABLE = (BEGUN_ANEW, GAP, STOPPED)
-"""They outlast a restart, and may never end by themselves: `quorate acknowledge` ends them."""
+"""Findings that survive a restart and may never clear, until `quorate acknowledge` is run."""
 
 MAX_LAG_MS = 60_000
 

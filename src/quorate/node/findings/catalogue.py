@@ -18,14 +18,15 @@ FAMILIES = {
     "Archive": ARCHIVE,
     "Files and secrets": FILES,
 }
-"""By their headings in the manual."""
+"""The groups of findings, by their headings in the manual."""
 FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.findings)
 
 
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
-    """Returns what a node reports, and what its one status shows for sure.
+    """Returns the findings that a node reports, plus those that a single status proves.
 
-    That adds evident findings during their delay, and those of a node of an earlier release.
+    The additions are evident findings that are still within their delay, and the findings of a node
+    whose release reports none.
     """
     reported = status.findings or ()
     known = {(each.name, each.subject) for each in reported}

@@ -1,4 +1,4 @@
-"""Findings about leader, members and level."""
+"""Findings about the leader, the members and the feature level."""
 
 import re
 from collections.abc import Iterator
@@ -22,15 +22,15 @@ from quorate.wire.resp_limits import MIB
 CLUSTER = Family()
 
 RESTART_S = 15
-"""An election, a restart and the founding of a cluster take less."""
+"""Longer than an election, a restart or the founding of a cluster takes."""
 CATCH_UP_S = 300
-"""How long a member may take for a snapshot and the log behind it."""
+"""How long a member may take to install a snapshot and the entries after it."""
 _ELECTION_TIMEOUTS = 6
-"""Three rounds of an election take no longer."""
+"""Enough for three rounds of an election."""
 _FLAPPING_LOSSES = 5
-"""An upgrade or a change to TLS needs fewer restarts."""
+"""More than the restarts that an upgrade or a switch to TLS needs."""
 _FOUNDING_ENTRIES = 2
-"""A new cluster sets its level with the last of these."""
+"""A new cluster sets its level with the entry at this index."""
 
 
 def member_subject(node: int) -> str:
@@ -64,7 +64,7 @@ def _is_member(status: NodeStatus) -> bool:
 
 
 def _misses_leader(status: NodeStatus) -> bool:
-    """A node that is no member waits to be added, or was removed."""
+    """Whether a member has no leader. A non-member expects none: it is joining or was removed."""
     return status.leader is None and _is_member(status)
 
 
@@ -92,7 +92,7 @@ def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
     "critical",
     cause="the node hears a leader, but cannot complete a read, and sends its clients away",
     action="check the network from the node to the leader, and that its disk and processor keep up",
-    delay_s=5,  # a leader that is just back confirms the read a moment later
+    delay_s=5,  # a leader that is just back confirms the read shortly afterwards
     prevents_serving=True,
     prevents_failover=True,
 )

@@ -14,7 +14,7 @@ TOLERANCE_MS = 5_000
 
 
 def describe_difference(ahead_ms: int) -> str:
-    """Returns words such as `3.0 h ahead of`."""
+    """Returns a phrase such as `3.0 h ahead of`."""
     return f"{format_duration(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'}"
 
 

@@ -10,7 +10,10 @@ Severity = Literal["notice", "warning", "critical"]
 
 
 class Progress(NamedTuple):
-    """Two positions, such as indices. A case is as old as the oldest goal that is not reached."""
+    """A position and the goal that it should reach, such as two log indices.
+
+    A case is as old as the oldest goal that has not been reached.
+    """
 
     reached: int
     goal: int
@@ -22,11 +25,11 @@ class Occurrence(NamedTuple):
     Attributes:
         cause: a clause with the figures of this case, such as "its disk has not synced for 12 s".
             It follows "node 2: " or "nodes 1, 2, 3: ".
-        subject: tells several cases on one node apart, such as a member or a file. It stays the
+        subject: distinguishes several cases on one node, such as a member or a file. It stays the
             same while the case lasts.
-        action: replaces the finding's own, if this case allows a more exact one.
-        delay_s: replaces the finding's own.
-        progress: for a case that every busy node shows, and that is wrong only if it lasts.
+        action: overrides the finding's action, if this case allows a more specific one.
+        delay_s: overrides the finding's delay.
+        progress: set for a backlog that every busy node has, and that matters only if it persists.
     """
 
     cause: str
@@ -43,13 +46,14 @@ class Finding(NamedTuple):
     """Something that can be wrong.
 
     Attributes:
-        name: in status, log and metrics. It never changes, and its alert is named after it.
-        severity: see `Severity`.
+        name: identifies it in the status, the log and the metrics. It never changes, and its alert
+            is named after it.
+        severity: how urgent it is.
         cause: what it means, for the manual, the alert and `/readyz`.
         action: what to do.
         detect: returns the cases that a status shows.
         delay_s: how long a case has to last before it is reported.
-        is_evident: whether one status shows it for sure, so that the delay only keeps log and
+        is_evident: whether a single status proves it, so that the delay only keeps log and
             metrics quiet during a restart or an election. Commands show it at once.
         prevents_serving: whether clients should use another node; `/readyz` then fails.
         prevents_restart: whether the node might not come back if it were stopped.
@@ -105,7 +109,7 @@ class Family:
         prevents_restart: bool = False,
         prevents_failover: bool = False,
     ) -> Callable[[Detector], Detector]:
-        """Defines a finding by the function below; the arguments are those of `Finding`."""
+        """Defines a finding by the decorated function; the arguments are those of `Finding`."""
 
         def define(detect: Detector) -> Detector:
             traits = (delay_s, is_evident, prevents_serving, prevents_restart, prevents_failover)

@@ -16,7 +16,7 @@ DISK = Family()
 
 HANG_S = 5
 _CONFIRM_S = 1
-"""A process that was stopped has yet to see that the disk has finished."""
+"""Gives a process that was suspended time to notice that the disk has finished."""
 _SNAPSHOT_HANG_MS = 10_000
 """One step of a snapshot may write the longest value, or remove a large file."""
 _LEAST_SLOW_WRITES = 3

@@ -25,7 +25,7 @@ def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Advice | No
     On Debian, `/etc/hosts` gives a machine's own name the address 127.0.1.1.
 
     Args:
-        status: of the node.
+        status: the node's status.
         others: the known addresses of other nodes.
 
     Returns:
@@ -50,7 +50,7 @@ def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Advice | No
 
 
 def change_to_tell(status: NodeStatus) -> Advice | None:
-    """Returns which address of a node the members' list lacks; None if it is up to date."""
+    """Returns which address of a node the member list lacks; None if it is up to date."""
     member = next((member for member in status.members if member.id == status.id), None)
     client, peer = status.client_address, status.peer_address
     if member is None or not status.peer_sockets:  # without sockets, no address is in use

@@ -9,7 +9,7 @@ _RANKS = {"critical": 0, "warning": 1, "notice": 2}
 
 
 class SharedFinding(NamedTuple):
-    """A finding, and the nodes that report it in equal words."""
+    """A finding, and the nodes that report it with the same text."""
 
     finding: FindingStatus
     nodes: tuple[int, ...]

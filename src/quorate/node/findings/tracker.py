@@ -1,4 +1,4 @@
-"""Follows the findings of one node over time: which have lasted, begun and ended."""
+"""Tracks the findings of one node over time: how long each has lasted, and when it ends."""
 
 from collections import deque
 from typing import NamedTuple
@@ -8,13 +8,13 @@ from quorate.node.findings.definition import Progress
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256
-"""A driver that logs none, such as the simulator's, keeps only the latest."""
+"""Bounds the queue of changes under a driver that never reads it, such as the simulator's."""
 MAX_ENDS = 3
-"""A case flaps if it ends more often, each time within `CALM_US` of the last."""
+"""A case flaps if it ends more often than this, each time within `CALM_US` of the last."""
 CALM_US = 300_000_000
 """The end of a case that flaps counts only after this time, so that the log is not flooded."""
 MAX_GOALS = 3600
-"""How many goals of one case are kept; one is added in `_GOAL_PERIOD_US` at most."""
+"""How many goals of one case are kept; at most one is added per `_GOAL_PERIOD_US`."""
 _GOAL_PERIOD_US = 500_000
 
 _Key = tuple[str, str]
@@ -51,7 +51,7 @@ class _Case:
 
 
 class _Ends(NamedTuple):
-    """How often a case has ended without a calm time between."""
+    """How often a case has ended without a quiet period in between."""
 
     times: int
     last_at: int
@@ -102,7 +102,7 @@ class FindingTracker:
         return self._ends[key].times if key in self._ends else 0
 
     def take_changes(self) -> list[FindingChange]:
-        """Returns the changes since the last call, oldest first; few of a case that flaps."""
+        """Returns the changes since the last call, oldest first. Flapping is suppressed."""
         changes = list(self._changes)
         self._changes.clear()
         return changes

@@ -17,5 +17,5 @@ def describe_client(connection: Connection) -> str:
 
 
 def _quoted(word: str) -> str:
-    """Returns a word so that it cannot be taken for several words or lines."""
+    """Quotes an argument if it could be mistaken for several arguments or lines."""
     return word if word and word.isprintable() and not {" ", "'", '"'} & set(word) else repr(word)

@@ -9,7 +9,7 @@ from quorate.protocol.status import DiskStatus
 
 SLOW_WRITE_US = 100_000
 SLOW_BYTES_PER_US = 32
-"""A large write has this much more time before it counts as slow."""
+"""A write is allowed one more microsecond per this many bytes before it counts as slow."""
 WINDOW_US = 60_000_000
 """How long a slow write is remembered."""
 
@@ -24,8 +24,8 @@ class DiskMeter:
     """The writes to the log of one node; there is one at a time.
 
     Attributes:
-        durations: of all writes.
-        written_bytes: of their entries.
+        durations: the durations of all writes.
+        written_bytes: the total size of the entries written.
         measure_snapshot_wait_ms: set by a runtime that writes snapshots in the background.
     """
 
@@ -39,16 +39,16 @@ class DiskMeter:
 
     @property
     def write_began_at(self) -> int | None:
-        """When the present write began; None if there is none. Any thread may read it."""
+        """When the current write began; None if there is none. Any thread may read it."""
         return self._began_at
 
     def begin_write(self, size: int, now: int) -> None:
-        """Notes the beginning of a write with this number of bytes in its entries."""
+        """Records the beginning of a write with this number of bytes in its entries."""
         self._began_at, self._size = now, size
         self.written_bytes += size
 
     def end_write(self, now: int) -> int:
-        """Notes that the write is durable, and returns how many microseconds it took."""
+        """Records that the write is durable, and returns how many microseconds it took."""
         assert self._began_at is not None
         duration_us, self._began_at = now - self._began_at, None
         if duration_us > SLOW_WRITE_US + self._size // SLOW_BYTES_PER_US:
@@ -57,7 +57,7 @@ class DiskMeter:
         return duration_us
 
     def describe(self, free_bytes: int | None, now: int) -> DiskStatus:
-        """Describes the disk, which has this much space left."""
+        """Returns the status of the disk, given its free space."""
         slow = [write for write in self._slow if now < write.ended_at + WINDOW_US]
         return DiskStatus(
             free_bytes=free_bytes,

@@ -6,7 +6,7 @@ from quorate.node.monitoring.histogram import Histogram
 
 Value = float | Histogram
 Samples = Value | Mapping[tuple[str | int, ...], Value] | None
-"""One value, or several by the values of their labels; None if there is nothing to tell."""
+"""One value, or several by the values of their labels; None if there is nothing to report."""
 
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 

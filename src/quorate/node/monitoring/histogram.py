@@ -12,8 +12,8 @@ class Histogram:
     """Durations in microseconds.
 
     Attributes:
-        count: of all durations.
-        sum_us: of all durations.
+        count: the number of durations.
+        sum_us: their sum.
     """
 
     def __init__(self) -> None:

@@ -12,8 +12,9 @@ class Series:
     """The history of one event.
 
     Attributes:
-        samples: seconds since 1970, and the longest duration in that second; oldest first.
-        longest_ms: also of samples that were dropped.
+        samples: pairs of a Unix time in seconds and the longest duration in that second; oldest
+            first.
+        longest_ms: the longest duration ever seen, including dropped samples.
     """
 
     def __init__(self) -> None:
@@ -26,7 +27,7 @@ class LatencyEvents:
 
     Attributes:
         threshold_ms: an event that takes at least this long is kept; none if it is 0.
-        series: by the name of the event.
+        series: the history of each event, by name.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,8 @@
 """What a node measures: how long commands and writes to the log take, errors, and elections.
 
 Every command passes here, and a command in a pipeline takes a few microseconds in total. So
-connections only collect their answered slots, and the driver brings those of a whole turn here with
-one reading of its clock. That reading comes after the turn, so it includes the execution.
+connections only collect their answered slots, and the driver passes in the slots of a whole turn
+with one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
 from quorate.kv.table.definition import Definition
@@ -22,13 +22,13 @@ class Meter:
     """The measurements of one node. Nothing that a node does depends on them.
 
     Attributes:
-        answers: gets the answered requests of all connections.
-        refusals: those at a limit.
-        slow_log: for `SLOWLOG`.
-        events: for `LATENCY`.
+        answers: collects the answered requests of all connections.
+        refusals: counts the commands and connections refused at a limit.
+        slow_log: the commands that `SLOWLOG` shows.
+        events: the events that `LATENCY` shows.
         monitors: the clients that have sent `MONITOR`.
         disk: the writes to the log.
-        leader_changes: for how many terms this node has learnt of a leader.
+        leader_changes: the number of terms in which this node has known a leader.
     """
 
     def __init__(self) -> None:
@@ -44,11 +44,11 @@ class Meter:
         self._date_offset_us = 0
 
     def set_date(self, date_ms: int, now: int) -> None:
-        """Takes in what this machine's clock shows."""
+        """Records this machine's Unix time at `now`."""
         self._date_offset_us = date_ms * 1000 - now
 
     def date_us(self, now: int) -> int:
-        """Returns the date, in microseconds since 1970."""
+        """Returns the Unix time in microseconds."""
         return now + self._date_offset_us
 
     # ------------------------------------------------------------------ commands
@@ -100,13 +100,13 @@ class Meter:
         return {name: self._durations[name] for name in sorted(self._durations, key=str.upper)}
 
     def reset_commands(self) -> None:
-        """Counts commands and their errors from 0 again."""
+        """Resets the counts of commands, errors and refusals."""
         self._durations = {}
         self.answers.errors.reset()
         self.refusals.reset()
 
     def count_refusals(self, now: int) -> None:
-        """Takes in the refusals of a turn."""
+        """Counts the refusals of a turn."""
         if self.answers.refused:
             for connection, command, limits in self.answers.refused:
                 client = describe_client(connection)
@@ -116,20 +116,20 @@ class Meter:
     # ------------------------------------------------------------------ the log and Raft
 
     def sync_began(self, write: LogWrite, now: int) -> None:
-        """Notes the beginning of a write to the log. There is one at a time."""
+        """Records the beginning of a write to the log. There is one at a time."""
         size = 0
         for entry in write.entries:
             size += entry.size
         self.disk.begin_write(size, now)
 
     def sync_ended(self, now: int) -> None:
-        """Notes that this write is durable."""
+        """Records that this write is durable."""
         duration_us = self.disk.end_write(now)
         if self.events.threshold_ms:
             self.events.note(LOG_SYNC, duration_us=duration_us, date_us=self.date_us(now))
 
     def note_leader(self, term: int) -> None:
-        """Notes that this node knows the leader of a term."""
+        """Records that this node knows the leader of a term."""
         if term != self._led_term:
             self._led_term = term
             self.leader_changes += 1

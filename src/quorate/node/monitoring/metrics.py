@@ -35,8 +35,8 @@ class Metric(NamedTuple):
 
     Attributes:
         signature: its name, and the names of its labels: `name{one,other}`.
-        meaning: for people.
-        read: returns the present values.
+        meaning: its help text.
+        read: returns the current values.
     """
 
     signature: str
@@ -72,7 +72,7 @@ def _seconds(milliseconds: int | None) -> float | None:
 
 
 def _expiries(status: NodeStatus) -> Samples:
-    """Of certificates with the same name, such as a renewed authority, the latest one counts."""
+    """Returns when each certificate expires; the latest time, if several share a name."""
     by_end = sorted(status.certificates, key=lambda each: each.expires_ms)
     return {(each.kind, each.subject): each.expires_ms // 1000 for each in by_end}
 
@@ -360,7 +360,7 @@ METRICS = (
 
 
 def describe_metrics(sources: Sources) -> str:
-    """Returns the reply."""
+    """Returns the reply to `QUORATE.METRICS`."""
     return "".join(
         f"{line}\n"
         for each in METRICS

@@ -37,11 +37,11 @@ class NodeView(msgspec.Struct, frozen=True):
     """A node at one point in time.
 
     Attributes:
-        status: of the node.
-        databases: of its own copy, by number: how many keys there are, how many expire, and their
-            mean time to live in milliseconds.
-        data_bytes: their computed memory.
-        max_memory: the limit on that; 0 for none.
+        status: the node's status.
+        databases: for each database of the node's replica: how many keys there are, how many
+            expire, and their mean time to live in milliseconds.
+        data_bytes: the computed memory of all keys and values.
+        max_memory: the limit on `data_bytes`; 0 for none.
     """
 
     status: NodeStatus
@@ -70,19 +70,19 @@ class Overview:
     """Collects what a node can say about itself.
 
     Args:
-        replica: of this node.
+        replica: this node's replica.
         level: the feature level of the cluster.
         info: what does not change while the node runs.
         comparer: compares the replica with the others.
         refusals: the commands and connections that the node has refused.
         disk: measures the writes to the log.
         read_origin: returns the cluster's origin once that is final.
-        election_timeout_us: of this node.
+        election_timeout_us: this node's election timeout.
 
     Attributes:
-        stamps: for the operator's orders.
+        stamps: issues and checks the stamps on an operator's orders.
         serving: what keeps the node from serving.
-        findings: updated with each status.
+        findings: tracks the node's findings; each status updates it.
     """
 
     def __init__(
@@ -122,11 +122,11 @@ class Overview:
         return self._server is not None and self._server.acknowledge(finding)
 
     def link_made(self, peer: NodeId) -> None:
-        """Notes a connection over which this node sends to another one."""
+        """Records that the outgoing link to a peer is up."""
         self._links.note_made(peer)
 
     def link_failed(self, peer: NodeId, error: str, *, is_refused: bool) -> None:
-        """Notes why there is no such connection."""
+        """Records why the outgoing link to a peer is down."""
         if self._raft.configuration.member(peer) is None:
             self._links.forget(peer)  # the number of other nodes has no bound
             return
@@ -164,7 +164,7 @@ class Overview:
 
     @property
     def identity(self) -> Reply:
-        """The reply to `QUORATE.IDENTITY`. An empty node may yet become a part of any cluster."""
+        """The reply to `QUORATE.IDENTITY`. An empty node may still become part of any cluster."""
         if self._raft.last_index == 0:
             return None
         level, has_leader = self._level.present, self._raft.leader is not None
@@ -180,7 +180,7 @@ class Overview:
 
     @property
     def figures(self) -> Figures:
-        """Those of the data as of the last entry that has ended."""
+        """The statistics of the data as of the last fully applied entry."""
         state = self._replica.state
         return machine_of(state).figures(is_entry_open=state.is_entry_open)
 

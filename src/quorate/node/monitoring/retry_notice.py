@@ -1,8 +1,8 @@
-"""Tells the node's log, once, that a plain client may have executed a write twice.
+"""Logs once that a plain client may have executed a write twice.
 
 A write that redis-py or ioredis sends again has the same bytes as a new one, on a new connection.
 A node that dropped it would sooner or later drop a write that was meant. So the node only reports
-the two moments at which clients send again.
+the two events after which clients retry.
 """
 
 RETRY_PERIOD_US = 30_000_000
@@ -15,7 +15,7 @@ _ADVICE = (
 
 
 class RetryNotice:
-    """Returns the line for the log at the first of these moments.
+    """Returns a line for the log after the first lost reply, or write soon after a restart.
 
     Attributes:
         until: before this time, `write_arrived` has to be called for a plain write.
@@ -26,7 +26,7 @@ class RetryNotice:
         self._is_given = False
 
     def restarted(self, now: int) -> None:
-        """Notes that an earlier process of this node may have left writes unanswered."""
+        """Records that an earlier process of this node may have left writes unanswered."""
         self.until = now + RETRY_PERIOD_US
 
     def write_arrived(self, address: str) -> list[str]:

@@ -12,7 +12,7 @@ class ScriptLog:
         self._renewed_at = 0
 
     def line_for(self, text: bytes, now: int) -> str | None:
-        """Returns the line to log, if any. It is quoted, so it cannot pass for one of the node."""
+        """Returns the line to log, if any. It is quoted, so it cannot pass for the node's own."""
         if now >= self._renewed_at:
             self._room, self._renewed_at = MAX_LOG_LINES, now + _SECOND_US
         if not self._room:

@@ -12,7 +12,7 @@ MAX_SLOW_LOG_LENGTH: Final = 1024
 
 
 class _Entry:
-    """One command. Under overload every command makes one, so its reply is made only on demand."""
+    """One command. Under overload every command adds one, so its reply is built only on demand."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class SlowLog:
 
     Attributes:
         threshold_us: a command that takes at least this long is added; none if it is negative.
-        max_length: read-only.
+        max_length: how many entries are kept; change it with `resize`.
     """
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class SlowLog:
 
     @property
     def added(self) -> int:
-        """How many entries there have been."""
+        """How many entries have ever been added."""
         return self._added
 
     def resize(self, max_length: int) -> None:

@@ -1,9 +1,10 @@
 """A checksum of each recent entry together with its results.
 
-Each covers one index. So a restart or a snapshot leaves no range that was applied in part, a single
-write is compared without further ones, and a difference names its entry.
+Each checksum covers exactly one entry. So a restart or a snapshot never leaves a range partly
+covered, a single write can be compared without waiting for more, and a mismatch identifies its
+entry.
 
-Nodes of different releases compare these numbers: another definition needs another feature
+Nodes of different releases compare these numbers: a change to the definition needs a new feature
 (`wire.announcement`). CRC-32 is used because zlib computes it in C on every platform.
 """
 
@@ -43,8 +44,8 @@ class Window:
     """The checksums of consecutive entries.
 
     Attributes:
-        first_index: of the first one; read-only.
-        next_index: the index after the last one; read-only.
+        first_index: the index of the first entry; read-only.
+        next_index: the index after the last entry; read-only.
     """
 
     def __init__(self) -> None:
@@ -53,7 +54,7 @@ class Window:
         self._checksums = bytearray()
 
     def add(self, first_index: int, checksums: bytes) -> None:
-        """Appends those that are new. After a gap, the earlier ones are dropped."""
+        """Appends the checksums that are new. After a gap, the earlier ones are dropped."""
         if first_index > self.next_index:
             self._checksums.clear()
             self.first_index = self.next_index = first_index
@@ -66,7 +67,7 @@ class Window:
             self.first_index = self.next_index - KEPT_CHECKSUMS
 
     def between(self, start: int, stop: int) -> bytes:
-        """Returns those from one index to before another; none if the first is missing."""
+        """Returns the checksums from `start` up to but excluding `stop`; empty without `start`."""
         if not self.first_index <= start < stop:
             return b""
         offset = (start - self.first_index) * CHECKSUM_BYTES

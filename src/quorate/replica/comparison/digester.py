@@ -1,9 +1,9 @@
 """Computes the digest of a round in small steps, while entries are applied.
 
-It reads the sections of a snapshot, and stores none. So it covers all that a snapshot holds, and
-needs no more memory than a snapshot. A state has one walk at a time: a snapshot that becomes due
-waits for the digest, and a node that is taking one leaves the round out. If the round is then
-repeated, the digest comes first and the snapshot begins again afterwards.
+It reads the sections of a snapshot, without storing them. So it covers all that a snapshot holds,
+and needs no more memory than a snapshot. Only one walk over the state can run at a time: a snapshot
+that becomes due waits for the digest, and a node that is taking one skips the round. If the round
+is then repeated, the digest comes first and the snapshot begins again afterwards.
 """
 
 import hashlib
@@ -29,7 +29,7 @@ class ContentsHash(Protocol):
     """Hashes the sections of a machine's snapshot, whatever their order and boundaries."""
 
     def add(self, section: bytes) -> Iterator[None]:
-        """Takes in the next section, a part with each step."""
+        """Hashes the next section, a part with each step."""
         ...
 
     def digest(self) -> bytes:
@@ -60,17 +60,17 @@ def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterato
 
 
 class Digester:
-    """Takes part in rounds.
+    """Computes this node's digest in each round of comparison.
 
     Args:
         taker: takes the snapshots of the same state.
-        new_hash: fits the state machine; without it, rounds are missed.
+        new_hash: creates a hash that suits the state machine. Without it, rounds are missed.
         log_end: index and term of the last entry that the log had at the start.
 
     Attributes:
-        round: the latest one; read-only.
+        round: this node's part in the latest round; read-only.
         is_walking: whether its digest is being computed; read-only.
-        due_at: when to call `advance` next, while that is so; read-only.
+        due_at: when to call `advance` next, while `is_walking`; read-only.
         duration_us: how long the latest digest has taken, or has taken so far; read-only.
     """
 
@@ -112,7 +112,7 @@ class Digester:
 
     def advance(self, now: int, *, hurries: bool) -> None:
         """Makes the next steps, if it is time for them. The state must not be busy."""
-        if self._stepped_at is not None:  # only the next turn tells how long a step has taken
+        if self._stepped_at is not None:  # only the next turn shows how long a step has taken
             pause_us = _PAUSE_FACTOR * (now - self._stepped_at)
             self.due_at = now + min(max(pause_us, _MIN_PAUSE_US), _MAX_PAUSE_US)
             self._stepped_at = None
@@ -133,7 +133,7 @@ class Digester:
             self._end(RoundState.MISSED)
 
     def check_snapshot(self) -> None:
-        """Notes whether the snapshot has ended for which the round is left out."""
+        """Marks the round as left out once the snapshot that displaced it has ended."""
         if self.round is not None and self.round.state is RoundState.SNAPSHOTTING:
             taking = self._taker.snapshot_under_way
             if taking is None or taking.index != self._awaited_snapshot:

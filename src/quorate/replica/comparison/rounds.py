@@ -5,7 +5,7 @@ import enum
 import msgspec
 
 REPEAT = b"\1"
-"""The data of an entry that repeats a round, which a node has left out for a snapshot."""
+"""The data of an entry that repeats a round that a node skipped because of a snapshot."""
 
 
 class RoundState(enum.StrEnum):
@@ -14,22 +14,22 @@ class RoundState(enum.StrEnum):
     COMPUTING = "computing"
     DONE = "done"
     SNAPSHOTTING = "snapshotting"
-    """It leaves the round out for a snapshot, which it is still taking."""
+    """The node skips the round because of a snapshot, which is still in progress."""
     LEFT_OUT = "left-out"
-    """It has left the round out for a snapshot, which has ended."""
+    """The node skipped the round because of a snapshot, which has since ended."""
     MISSED = "missed"
-    """It has replayed the entry after a start, or a snapshot has replaced its state."""
+    """The node replayed the entry after a restart, or a snapshot replaced its state."""
 
 
 class Round(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One node's part in a round.
 
     Attributes:
-        index: of the entry.
+        index: the index of the round's entry.
         time_ms: its cluster time.
-        is_repeat: see `REPEAT`.
-        state: of this node's work.
-        digest: empty unless that is done.
+        is_repeat: whether it repeats a round that a node skipped.
+        state: how far this node has come.
+        digest: empty unless the state is `DONE`.
     """
 
     index: int

@@ -1,7 +1,8 @@
 """Exchanges reports with the other members, and finds out whether this node differs.
 
-Each node judges from reports that it has received first-hand. A majority also reports its verdict
-to the node that differs, which may have lost its results in a restart or may not hear all members.
+Each node judges from reports that it has received first-hand. The nodes of a majority also report
+their verdict to the node that differs, which may have lost its results in a restart or may not hear
+all members.
 
 No timer is needed: reports leave in turns that heartbeats and entries cause anyway, in one write
 with those messages.
@@ -33,7 +34,7 @@ from quorate.storage.identity import Identity
 REPORT_INTERVAL_US = 100_000
 """The least time between two reports to one member."""
 _REPETITION_US = 1_000_000
-"""A report without news is sent again after this time."""
+"""An unchanged report is sent again after this time."""
 _DISPUTES_AT_A_TIME = 16
 
 _OVERDUE_PERIODS = 3
@@ -46,14 +47,14 @@ class Comparer:
     """Compares one replica with the others.
 
     Args:
-        replica: of this node.
-        identity: of its data directory.
-        now: microseconds of the monotonic clock.
+        replica: this node's replica.
+        identity: the identity stored in the node's data directory.
+        now: monotonic time in microseconds.
 
     Attributes:
-        due_at: `advance` has nothing to do before then; read-only.
-        verdict: where this node has first differed from a majority since its start; read-only.
-        undecided: see `ComparisonStatus`; read-only.
+        due_at: the earliest time at which `advance` has work; read-only.
+        verdict: this node's first difference from a majority since it started; read-only.
+        undecided: the oldest difference that no majority has decided; read-only.
     """
 
     def __init__(self, replica: Replica[Query, Reply], identity: Identity, now: int) -> None:
@@ -74,14 +75,14 @@ class Comparer:
         self._compared_at = now
 
     def announced(self, node: NodeId, *, takes_reports: bool) -> None:
-        """Notes whether another node has announced the feature."""
+        """Records whether another node has announced that it accepts reports."""
         if takes_reports:
             self._takes_reports.add(node)
         else:
             self._takes_reports.discard(node)
 
     def set_period(self, period_s: int) -> None:
-        """Notes the cluster's `compare-period-s`."""
+        """Records the cluster's `compare-period-s`."""
         self._set_period_s = period_s
 
     def advance(self, now: int) -> None:

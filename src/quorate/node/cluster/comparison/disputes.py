@@ -1,8 +1,8 @@
-"""The places at which this replica differs from another, and the verdict on each.
+"""The points at which this replica differs from another, and the verdict on each.
 
-A verdict needs a majority of the voters with one result. Without one, nothing tells which side is
-right. All nodes then go on serving, because one differing key must not stop a cluster, and report
-the dispute. It stays open, so that a node which returns can still decide it.
+A verdict needs a majority of the voters with one result. Without one, there is no way to know which
+side is right. All nodes then keep serving, because one differing key must not stop a cluster, and
+report the dispute. It stays open, so that a node which returns can still decide it.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -12,7 +12,7 @@ from quorate.protocol.comparison_status import DifferenceStatus
 from quorate.raft.configuration import Configuration, NodeId
 
 MAX_DISPUTES = 64
-"""The first one is kept, and the latest ones."""
+"""Beyond this number, the oldest dispute except the first is dropped."""
 
 
 class Subject(NamedTuple):
@@ -36,23 +36,23 @@ class Disputes:
         self._agreed_index: dict[NodeId, int] = {}
 
     def open(self, subject: Subject, own: bytes) -> None:
-        """Notes that another node's result differs from this one."""
+        """Records that another node's result differs from this one."""
         self._results.setdefault(subject, {self._me: own})
         if len(self._results) > MAX_DISPUTES:
             del self._results[list(self._results)[1]]
 
     def collect(self, node: NodeId, result_of: Callable[[Subject], bytes]) -> None:
-        """Takes in the results of another node; empty ones are not known."""
+        """Records another node's results; an empty result means that it is unknown."""
         for subject, results in self._results.items():
             if result := result_of(subject):
                 results[node] = result
 
     def agreed(self, node: NodeId, index: int) -> None:
-        """Notes equal contents in a round: earlier differences have left no trace in the data."""
+        """Records equal contents in a round: earlier differences have left no trace in the data."""
         self._agreed_index[node] = index
 
     def forget(self, node: NodeId) -> None:
-        """Drops the results of a data directory that is no member any more."""
+        """Drops the results of a data directory that is no longer a member."""
         self.outvoted.pop(node, None)
         self._agreed_index.pop(node, None)
         for results in self._results.values():

@@ -1,4 +1,4 @@
-"""What a node tells each other member about its replica, and what it keeps of their reports."""
+"""The reports that members exchange about their replicas, and what a node keeps of them."""
 
 import msgspec
 
@@ -9,12 +9,12 @@ from quorate.replica.comparison.checksums import CHECKSUM_BYTES, Window
 from quorate.replica.comparison.rounds import Round
 
 MAX_REPORTED_CHECKSUMS = 4_000
-"""With these a report is still a small message (`wire.pieces`)."""
+"""With this many checksums, a report is still a small message (`wire.pieces`)."""
 _SILENCE_US = 5_000_000
 
 
 class Verdict(msgspec.Struct, frozen=True, array_like=True):
-    """That the data directory with this id has differed from a majority."""
+    """States that the data directory with this id differs from a majority."""
 
     data_id: str
     difference: DifferenceStatus
@@ -24,14 +24,14 @@ class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The data of a `ReplicaReport`. A later report makes up for one that was lost.
 
     Attributes:
-        data_id: of the sender.
-        boot: counts its starts.
-        first_index: of the entry of the first checksum.
-        checksums: from the index on that the receiver wants.
-        wanted_index: from where on the sender wants the receiver's checksums.
-        round: the sender's latest.
+        data_id: the id of the sender's data directory.
+        boot: how many times the sender has started.
+        first_index: the index of the entry that the first checksum covers.
+        checksums: consecutive checksums, starting where the receiver asked.
+        wanted_index: the first index for which the sender wants the receiver's checksum.
+        round: the sender's part in its latest round.
         is_quarantined: whether the sender is known to differ.
-        verdict: on the receiver, if a majority that includes the sender has outvoted it.
+        verdict: set if a majority that includes the sender has outvoted the receiver.
     """
 
     data_id: str
@@ -49,7 +49,7 @@ _decode = msgspec.msgpack.Decoder(Report).decode
 
 
 def decode_report(data: bytes) -> Report | None:
-    """Returns None for bytes that are no report; the finding about overdue rounds then follows."""
+    """Returns None for a malformed report, which later shows as an overdue round."""
     try:
         report = _decode(data)
     except DECODER_ERRORS:
@@ -61,9 +61,9 @@ class Peer:
     """What one process of another member has reported.
 
     Attributes:
-        report: its latest.
-        checksums: all recent ones.
-        next_index: before it, they were compared with this node's own, or cannot be any more.
+        report: its latest report.
+        checksums: its recent checksums.
+        next_index: the next entry to compare; earlier ones were compared or are no longer kept.
     """
 
     def __init__(self, report: Report) -> None:
@@ -73,7 +73,7 @@ class Peer:
         self._heard_at = 0
 
     def take(self, report: Report, now: int) -> None:
-        """Takes in its next report."""
+        """Records the member's next report."""
         self.report, self._heard_at = report, now
         if report.checksums:
             self.checksums.add(report.first_index, report.checksums)
@@ -83,7 +83,7 @@ class Peer:
         return now - self._heard_at < _SILENCE_US
 
     def take_differences(self, own: Window, most: int) -> list[int]:
-        """Compares the entries that both have applied since; returns the first that differ."""
+        """Compares the new entries that both have applied; returns the first `most` that differ."""
         theirs = self.checksums
         start = max(self.next_index, own.first_index, theirs.first_index)
         stop = min(own.next_index, theirs.next_index, start + 2 * MAX_REPORTED_CHECKSUMS)

@@ -1,7 +1,7 @@
-"""When the leader begins a round.
+"""Decides when the leader begins a round of comparison.
 
-The period counts in cluster time from the last round that any running node has taken part in, so
-it goes on while leaders change. If no node remembers one after a restart, the next comes soon.
+The period counts in cluster time from the last round that any running node has taken part in, so it
+continues across leader changes. If no node remembers one after a restart, the next comes soon.
 """
 
 from collections.abc import Sequence
@@ -14,9 +14,9 @@ from quorate.replica.comparison.rounds import Round, RoundState
 from quorate.replica.replica import Replica
 
 MAX_ROUND_MS = 600_000
-"""A node that has not ended its part of a round by then holds up no further round."""
+"""A node that has not finished its part of a round within this time no longer delays the next."""
 _SHARE_AFTER_RESTART = 60
-"""Of the period: a minute by default."""
+"""After a restart, a round is due after the period divided by this: a minute by default."""
 
 
 class Schedule:
@@ -34,7 +34,7 @@ class Schedule:
 
     @property
     def proposed_index(self) -> int:
-        """The last round that this node has begun in its present leadership; else 0."""
+        """The last round that this node has begun in its current leadership; else 0."""
         term, index = self._proposed
         return index if self._raft.is_leader and term == self._raft.current_term else 0
 
@@ -57,7 +57,7 @@ class Schedule:
         """Begins a round for an operator, and returns its index.
 
         Raises:
-            CommandError: that is not possible, or not now.
+            CommandError: a round is impossible, or has to wait.
         """
         raft = self._raft
         if not raft.is_leader:
