@@ -36,3 +36,8 @@ def out_of_memory() -> CommandError:
 
 class MalformedError(ValueError):
     """The bytes are not a command, a reply or a section of a table; the text says why."""
+
+
+def printable(argument: bytes, longest: int = 128) -> str:
+    """Returns the beginning of an argument as text for an error message."""
+    return argument[:longest].decode("utf-8", "replace")

@@ -237,7 +237,11 @@ class Dispatcher:
                 self._begin, connection, command, arguments, request, size, barrier=barrier
             )
             return
-        if now < self.retry_notice.until and isinstance(request, Write):
+        if (
+            now < self.retry_notice.until
+            and isinstance(request, Write)
+            and Trait.CHANGES_USERS not in command.traits_of(arguments)
+        ):
             self._audit += self.retry_notice.write_arrived(connection.addresses[0])
         if request.returned is not None:
             size += estimated_bytes(request.returned, self._replica)

@@ -35,6 +35,8 @@ class Since:
 
     COLLECTIONS: Final = 5
     """Lists, sets, sorted sets and all commands on hashes."""
+    OWN_WORK: Final = 5
+    """Commands added at this level or later count their own work and check their reply's size."""
     MAX_MEMORY: Final = 5
     """`maxmemory` refuses writes."""
     ENTRY_WORK_LIMIT: Final = 5

@@ -33,3 +33,14 @@ def test_plain_write_right_after_a_restart_is_logged_once(cluster):
     cluster.run(31 * SECOND)
     send(cluster, late, "INCR", "n")
     assert (len(early.audit), len(late.audit)) == (1, 0)
+
+
+def test_change_of_users_after_a_restart_does_not_use_up_the_notice(cluster):
+    server = cluster.followers[0]
+    cluster.crash(server)
+    cluster.restart(server)
+    cluster.run(SECOND)
+    assert send(cluster, server, "ACL", "SETUSER", "u").take() == b"+OK\r\n"
+    assert "right after a restart" not in str(server.audit)
+    send(cluster, server, "INCR", "n")
+    assert "right after a restart" in server.audit[-1]

@@ -18,7 +18,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 
 FIELD_EXPIRY = Family("hash", "Fields that expire")
-_command = partial(FIELD_EXPIRY.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(FIELD_EXPIRY.command, level=5, is_raw=True)
 
 _FIELDS: Final = "FIELDS numfields field [field ...]"
 _IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"

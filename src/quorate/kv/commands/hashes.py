@@ -30,7 +30,7 @@ from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
 HASHES = Family("hash", "Hashes")
-_command = partial(HASHES.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(HASHES.command, level=5, is_raw=True)
 
 _INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
 _LONGEST_INFINITY: Final = 9
@@ -160,7 +160,6 @@ def hdel(context: Context, key: bytes, *doomed: bytes) -> Reply:
     "write denyoom fast",
     "Sets fields of a hash, as `HSET`. Answers OK.",
     level=5,
-    counts_own_work=True,
 )
 def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
     hset(context, key, *pairs)

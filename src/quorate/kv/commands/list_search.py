@@ -21,7 +21,7 @@ from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 LIST_SEARCH = Family("list", "Elements by their value")
-_command = partial(LIST_SEARCH.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(LIST_SEARCH.command, level=5, is_raw=True)
 
 _FIRST_BLOCK: Final = 16
 _LONGEST_BLOCK: Final = 1024

@@ -22,7 +22,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
 LISTS = Family("list", "Lists")
-_command = partial(LISTS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(LISTS.command, level=5, is_raw=True)
 
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1

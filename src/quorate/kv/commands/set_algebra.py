@@ -27,7 +27,7 @@ from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.slices import PART_ITEMS, pause_point
 
 SET_ALGEBRA = Family("set", "Combinations of sets")
-_command = partial(SET_ALGEBRA.command, level=5, counts_own_work=True, is_raw=True, is_slow=True)
+_command = partial(SET_ALGEBRA.command, level=5, is_raw=True, is_slow=True)
 
 _STORE_STEPS: Final = 5
 _SEEN_STEPS: Final = 3

@@ -26,7 +26,7 @@ from quorate.kv.table.parsing import parse_count, parse_signed_count, syntax_err
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 SETS = Family("set", "Sets")
-_command = partial(SETS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 7
 _RANKED_STEPS: Final = 4

@@ -8,7 +8,7 @@ from zlib import crc32
 import msgspec
 
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, Function, Library
-from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.errors import CommandError, out_of_memory, printable
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.scripting.scripts import (
     COMPILES,
@@ -21,7 +21,7 @@ from quorate.kv.scripting.scripts import (
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.glob import glob_matches, glob_steps
-from quorate.kv.table.shebang import FLAGS, library_name, shown
+from quorate.kv.table.shebang import FLAGS, library_name
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
@@ -83,7 +83,6 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
     "Keeps libraries: `LOAD [REPLACE] code`, `DELETE library`, `FLUSH`, `LIST [LIBRARYNAME "
     "pattern] [WITHCODE]`, `STATS`, `DUMP`, and `RESTORE payload` with APPEND, REPLACE or FLUSH.",
     level=6,
-    counts_own_work=True,
     is_raw=True,
     subcommands=_FUNCTION,
     cost_keys=lambda _: COMPILES,
@@ -97,7 +96,7 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
     """Returns the library of a text, unless its name is taken."""
     name = library_name(source)
     if name in taken:
-        raise CommandError(f"Library '{shown(name)}' already exists")
+        raise CommandError(f"Library '{printable(name)}' already exists")
     compile_source(context, source, is_library=True)
     host = ScriptHost(context, None, is_read_only=True)
     try:
@@ -125,7 +124,7 @@ def load(context: Context, *arguments: bytes) -> Reply:
     *options, source = arguments
     for option in options:
         if option.upper() != b"REPLACE":
-            raise CommandError(f"Unknown option given: {shown(option)}")
+            raise CommandError(f"Unknown option given: {printable(option)}")
     store = context.keyspace.scripts
     library = _compile(context, source, () if options else store.libraries)
     store.set_libraries([*store.libraries.values(), library])
@@ -159,7 +158,7 @@ def list_(context: Context, *options: bytes) -> Reply:
         if option.upper() == b"WITHCODE" and not has_code:
             has_code = True
         elif option.upper() != b"LIBRARYNAME" or pattern is not None:
-            raise CommandError(f"Unknown argument {shown(option)}")
+            raise CommandError(f"Unknown argument {printable(option)}")
         elif (pattern := next(rest, None)) is None:
             raise CommandError("library name argument was not given")
     store, pattern = context.keyspace.scripts, b"*" if pattern is None else pattern.lower()
@@ -232,7 +231,7 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
     for source in _sources_in(payload):
         library = _compile(context, source, new)
         if policy == b"APPEND" and library.name in store.libraries:
-            raise CommandError(f"Library {shown(library.name)} already exists")
+            raise CommandError(f"Library {printable(library.name)} already exists")
         new[library.name] = library
     store.set_libraries((new if policy == b"FLUSH" else store.libraries | new).values())
     return OK

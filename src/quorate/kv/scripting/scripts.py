@@ -25,7 +25,6 @@ running_command = partial(
     Family.command,
     flags="noscript may_replicate movablekeys",
     level=6,
-    counts_own_work=True,
     is_raw=True,
     keys=keys_of_script,
     cost_keys=lambda arguments: (cost_key(arguments[1], arguments[3:]),),
@@ -170,7 +169,6 @@ def evalsha_ro(context: Context, sha: bytes, numkeys: bytes, *arguments: bytes) 
     "`LOAD script` keeps a script and answers its SHA-1. `EXISTS sha1 [sha1 ...]` answers 1 or 0 "
     "for each. `FLUSH` removes all. `KILL` answers `NOTBUSY`.",
     level=6,
-    counts_own_work=True,
     is_raw=True,
     subcommands=_SCRIPT,
     cost_keys=lambda arguments: COMPILES if arguments[1].upper() == b"LOAD" else (),

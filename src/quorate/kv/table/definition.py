@@ -27,6 +27,7 @@ from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -170,7 +171,6 @@ class Command(Definition):
         keys: str | FindKeys,
         subcommands: Subcommands[Reply] | None,
         is_slow: bool,
-        counts_own_work: bool,
         returns: Returns,
         cost_keys: FindCostKeys | None,
     ) -> None:
@@ -183,8 +183,8 @@ class Command(Definition):
         self.is_write = is_write
         self.may_add_data = "denyoom" in self.flags
         self.is_slow = is_slow
-        self.counts_own_work = counts_own_work
-        self.may_take_long = is_slow or (counts_own_work and "fast" not in self.flags)
+        self.counts_own_work = level >= Since.OWN_WORK
+        self.may_take_long = is_slow or (self.counts_own_work and "fast" not in self.flags)
         self.returns = returns
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
@@ -268,7 +268,6 @@ class Family:
         keys: str | FindKeys = "",
         subcommands: Subcommands[Reply] | None = None,
         is_slow: bool = False,
-        counts_own_work: bool = False,
         returns: Returns = Returns.OTHER,
         cost_keys: FindCostKeys | None = None,
     ) -> Callable[[Run], Run]:
@@ -289,7 +288,6 @@ class Family:
                 keys=keys,
                 subcommands=subcommands,
                 is_slow=is_slow,
-                counts_own_work=counts_own_work,
                 returns=returns,
                 cost_keys=cost_keys,
             )

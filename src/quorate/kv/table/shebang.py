@@ -2,7 +2,7 @@
 
 import re
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 
 FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys")
 """Only the first two have an effect."""
@@ -10,11 +10,6 @@ FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slo
 _MAX_LINE_BYTES = 1024
 _WORD = re.compile(rb"""(?=\S)([^\s"']*+)(?:"([^"]*)"|'([^']*)')?(?:\s+|$)""")
 _is_name = re.compile(rb"\w+").fullmatch
-
-
-def shown(word: bytes) -> str:
-    """Returns the beginning of a word for an error."""
-    return word[:128].decode(errors="replace")
 
 
 def _words(source: bytes, *, if_endless: str, if_malformed: str) -> list[bytes]:
@@ -40,13 +35,13 @@ def script_flags(source: bytes) -> tuple[str, ...] | None:
         source, if_endless="Invalid script shebang", if_malformed="Invalid engine in script shebang"
     )
     if engine != b"#!lua":
-        raise CommandError(f"Unexpected engine in script shebang: {shown(engine)}")
+        raise CommandError(f"Unexpected engine in script shebang: {printable(engine)}")
     given = set()
     for option in options:
         if not option.startswith(b"flags="):
-            raise CommandError(f"Unknown lua shebang option: {shown(option)}")
+            raise CommandError(f"Unknown lua shebang option: {printable(option)}")
         listed = option.removeprefix(b"flags=")
-        for flag in map(shown, listed.split(b",") if listed else []):
+        for flag in map(printable, listed.split(b",") if listed else []):
             if flag not in FLAGS:
                 raise CommandError(f"Unexpected flag in script shebang: {flag}")
             given.add(flag)
@@ -62,7 +57,7 @@ def library_name(source: bytes) -> bytes:
     name = None
     for option in options:
         if not option.lower().startswith(b"name="):
-            raise CommandError(f"Invalid metadata value given: {shown(option)}")
+            raise CommandError(f"Invalid metadata value given: {printable(option)}")
         if name is not None:
             raise CommandError("Invalid metadata value, name argument was given multiple times")
         name = option.partition(b"=")[2]
@@ -74,5 +69,5 @@ def library_name(source: bytes) -> bytes:
             "least one character long"
         )
     if engine.lower() != b"#!lua":
-        raise CommandError(f"Engine '{shown(engine[2:])}' not found")
+        raise CommandError(f"Engine '{printable(engine[2:])}' not found")
     return name

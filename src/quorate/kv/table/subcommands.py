@@ -13,9 +13,8 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.access import categories_of
-from quorate.kv.table.shebang import shown
 from quorate.protocol.replies import Reply, SimpleString
 
 ResultT = TypeVar("ResultT")
@@ -150,5 +149,5 @@ class Subcommands(Generic[ResultT]):
 
     def refusal(self, text: str, given: bytes) -> CommandError:
         """Returns an error such as `SURPLUS` for a subcommand as the client has spelt it."""
-        name = f"{self._command}|{shown(given)}".lower()
-        return CommandError(text.format(given=shown(given), command=self._command, name=name))
+        name = f"{self._command}|{printable(given)}".lower()
+        return CommandError(text.format(given=printable(given), command=self._command, name=name))

@@ -13,12 +13,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, cast
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.arguments import (
-    DATES,
-    INTEGERS,
-    KEYS,
-    parse_arguments,
-)
+from quorate.kv.table.arguments import DATES, INTEGERS, KEYS, parse_arguments
 from quorate.protocol.integers import MAX_INTEGER, matches_integer
 from quorate.slices import PART_ITEMS, pause_point
 

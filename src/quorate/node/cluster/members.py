@@ -11,9 +11,8 @@ the configuration, so that all nodes agree on it.
 
 from collections.abc import Mapping
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.query import Query
-from quorate.node.connections.requests import printable
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import (
     ChangeRefusal,

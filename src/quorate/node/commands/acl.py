@@ -13,23 +13,15 @@ from quorate.kv.acl.user_changes import (
     without_hash,
 )
 from quorate.kv.acl.users import DeniedError, User, Users
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.access import CATEGORIES
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
-from quorate.node.auth.permissions import (
-    check_call,
-    check_name,
-    unknown_subcommand,
-)
+from quorate.node.auth.permissions import check_call, check_name, unknown_subcommand
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import Write, printable
-from quorate.node.parsing.definition import (
-    Barrier,
-    CommandResult,
-    NodeFamily,
-)
+from quorate.node.connections.requests import Write
+from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 

@@ -3,16 +3,13 @@
 from collections.abc import Sequence
 
 from quorate.kv.acl.users import User
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.server import request_snapshot
-from quorate.node.connections.requests import RelayedCommand, printable
-from quorate.node.parsing.definition import (
-    Admission,
-    NodeFamily,
-)
+from quorate.node.connections.requests import RelayedCommand
+from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
 from quorate.protocol.addresses import check_advertised_address

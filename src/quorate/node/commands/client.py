@@ -3,16 +3,13 @@
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import UNKNOWN, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name
-from quorate.node.connections.requests import printable
 from quorate.node.connections.state import ALL_REQUESTS
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply
 

@@ -4,9 +4,7 @@ import msgspec
 
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.metrics import Sources, describe_metrics
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
 

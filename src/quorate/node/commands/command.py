@@ -7,18 +7,10 @@ from quorate.kv.table.definition import Definition
 from quorate.kv.table.subcommands import UNKNOWN, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.requests import Immediate
-from quorate.node.parsing.definition import (
-    CommandResult,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.parsing.table import CommandTable
 from quorate.protocol.replies import Reply, SimpleString
-from quorate.wire.resp_reply import (
-    RespVersion,
-    encode_array,
-    encode_null,
-    encode_reply,
-)
+from quorate.wire.resp_reply import RespVersion, encode_array, encode_null, encode_reply
 
 INTROSPECTION = NodeFamily("server", "The commands themselves")
 _COMMAND = Subcommands[Immediate]("COMMAND", "connection")

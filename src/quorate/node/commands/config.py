@@ -3,7 +3,7 @@
 import re
 
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import (
     GREATEST_COMPARE_PERIOD_S,
     ChosenSetting,
@@ -16,15 +16,10 @@ from quorate.kv.table.glob import glob_matches
 from quorate.kv.table.subcommands import UNKNOWN, WRONG_NUMBER, Subcommands
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import Write, printable
+from quorate.node.connections.requests import Write
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
-from quorate.node.parsing.definition import (
-    Admission,
-    Barrier,
-    CommandResult,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since

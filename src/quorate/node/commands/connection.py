@@ -1,23 +1,19 @@
 """The simplest commands on a connection."""
 
-import re
 from typing import Final
 
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.state import ConnectionState
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
+from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 CONNECTION = NodeFamily("connection", "The connection")
 
 _PONG: Final = SimpleString("PONG")
-is_database_index: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
-"""What Redis takes for one: no blanks, no plus, no leading zeros."""
 
 
 @CONNECTION.command("PING [message]", "fast", "Answers PONG, or its argument.")
@@ -35,7 +31,7 @@ def echo(_: NodeContext, message: bytes) -> Reply:
 @CONNECTION.command("SELECT index", "fast", "Chooses a database.", Trait.SELECTS)
 def select(context: NodeContext, index: bytes) -> Reply:
     """What follows a refused `SELECT` was not meant for the database that was chosen before."""
-    if not is_database_index(index):
+    if not matches_integer(index):
         raise CommandError("value is not an integer or out of range")
     exists = 0 <= int(index) < databases_at(context.level)
     context.state.database = int(index) if exists else None

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from quorate.kv.errors import printable
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.known_users import KnownUsers
@@ -12,7 +13,7 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import RequestJob
-from quorate.node.connections.requests import Immediate, Read, Write, printable
+from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.audit import MAX_AUDITED_WORDS, audit_line

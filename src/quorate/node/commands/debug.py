@@ -4,10 +4,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.parsing.definition import (
-    CommandResult,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.protocol.replies import OK, Reply
 
 DEBUGGING = NodeFamily("server", "For tests")

@@ -4,9 +4,7 @@ from collections.abc import Set as AbstractSet
 
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.overview import NodeView
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import NodeStatus, SnapshotProgress, Statistics
 

@@ -1,17 +1,12 @@
 """`AUTH` and `HELLO`: a client says which user it is, and which protocol it speaks."""
 
 from quorate.kv.acl.users import DEFAULT_NAME
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.description import connection_name
-from quorate.node.connections.requests import printable
-from quorate.node.parsing.definition import (
-    Admission,
-    Credentials,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import Admission, Credentials, NodeFamily
 from quorate.node.parsing.parser import Arguments
 from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply

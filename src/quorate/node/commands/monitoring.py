@@ -2,15 +2,12 @@
 
 from itertools import zip_longest
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import printable
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents, Series
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped

@@ -10,9 +10,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.subcommands import UNKNOWN, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.overview import Overview
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import NULL_ARRAY, Reply
 

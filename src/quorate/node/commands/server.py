@@ -2,11 +2,9 @@
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.syntax import parse_integer
-from quorate.node.commands.connection import is_database_index
 from quorate.node.commands.context import NodeContext
-from quorate.node.parsing.definition import (
-    NodeFamily,
-)
+from quorate.node.parsing.definition import NodeFamily
+from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 SERVER = NodeFamily("server", "The node")
@@ -36,7 +34,7 @@ def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
 def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
     """For a cluster with one database. What follows a refusal was meant for other contents."""
     for index, which in ((first, "first"), (second, "second")):
-        if not is_database_index(index):
+        if not matches_integer(index):
             raise CommandError(f"invalid {which} DB index")
     if (first, second) != (b"0", b"0"):
         context.state.database = None

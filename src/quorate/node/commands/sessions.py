@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv.acl.users import DEFAULT_ID, User
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.permissions import check_permission
@@ -25,12 +25,9 @@ from quorate.node.connections.reply_estimates import (
     estimate_of_keys,
 )
 from quorate.node.connections.request_sizes import longest_argument
-from quorate.node.connections.requests import SessionOperation, Write, printable
+from quorate.node.connections.requests import SessionOperation, Write
 from quorate.node.connections.state import ConnectionState
-from quorate.node.parsing.definition import (
-    Admission,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_TOKEN

@@ -18,10 +18,7 @@ from quorate.node.commands.context import NodeContext
 from quorate.node.connections.encoded_calls import EncodedCalls
 from quorate.node.connections.request_sizes import PART_ARGUMENTS, pending_bytes
 from quorate.node.connections.requests import Read, Write
-from quorate.node.parsing.definition import (
-    Admission,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.parsing.transaction_limits import check_length, check_memory, not_allowed
 from quorate.node.traits import Trait

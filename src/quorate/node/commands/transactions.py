@@ -13,12 +13,7 @@ from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.encoded_replies import end_of_replies
 from quorate.node.connections.reply_estimates import estimated_bytes
 from quorate.node.connections.transactions import ABORTED, NOT_SUPPORTED, WATCHED_BYTES, Queue
-from quorate.node.parsing.definition import (
-    Barrier,
-    CommandResult,
-    NodeCommand,
-    NodeFamily,
-)
+from quorate.node.parsing.definition import Barrier, CommandResult, NodeCommand, NodeFamily
 from quorate.node.parsing.parser import Arguments
 from quorate.node.parsing.transaction_limits import check_watched
 from quorate.node.requests import results

@@ -40,7 +40,7 @@ def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
     if command.is_write:
         key = command.returned_key(arguments)
         return [] if key is None else [key]
-    if command.counts_own_work and not command.may_take_long:
+    if command.counts_own_work and not command.may_take_long and command.returns is Returns.OTHER:
         return []
     return [key for key, _ in command.used_keys(arguments[:MAX_MEASURED_KEYS])]
 

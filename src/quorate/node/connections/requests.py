@@ -14,11 +14,6 @@ EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 """The query of a read that only has to be confirmed. It takes no time and needs no permission."""
 
 
-def printable(argument: bytes, longest: int = 128) -> str:
-    """Returns the beginning of an argument as text for an error message."""
-    return argument[:longest].decode("utf-8", "replace")
-
-
 class Immediate(msgspec.Struct, frozen=True):
     """An encoded reply that this node gives alone, without the log."""
 

@@ -1,7 +1,7 @@
 """The line that the node's log gets for each change of members, users or settings."""
 
+from quorate.kv.errors import printable
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.requests import printable
 
 MAX_AUDITED_WORDS = 500
 

@@ -4,31 +4,29 @@ Errors have the exact texts of Redis, because clients match on them.
 """
 
 from collections.abc import Iterator
-from typing import Final
 
 import msgspec
 
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, printable
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connections.encoded_calls import encode_long_write
 from quorate.node.connections.reply_estimates import estimate_of_write
 from quorate.node.connections.request_sizes import PART_ARGUMENTS, longest_argument
-from quorate.node.connections.requests import Read, Write, printable
+from quorate.node.connections.requests import Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import MANY_READ_ARGUMENTS
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.missing_commands import BLOCKING_COMMANDS
 from quorate.node.parsing.table import CommandTable
+from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 from quorate.wire.resp_limits import UNFRAMED_ARGUMENTS, LargeRequestLimits, RefusedRequest
 
 Arguments = list[bytes]
-
-_MAX_NUMBER: Final = 2**63 - 1
 
 
 class Parser:
@@ -190,7 +188,7 @@ class Parser:
         return CommandError(f"key exceeds maximum allowed size ({limit} bytes)")
 
 
-def parse_number(argument: bytes, what: str, *, least: int, most: int = _MAX_NUMBER) -> int:
+def parse_number(argument: bytes, what: str, *, least: int, most: int = MAX_INTEGER) -> int:
     """Returns a number of one of Quorate's own commands; the error calls it `what`."""
     text = argument[:20]
     if not text.isdigit() or not least <= int(text) <= most or len(argument) > 19:

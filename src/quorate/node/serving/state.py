@@ -1,7 +1,6 @@
 """Why a node does not serve its data, and the order that ends a quarantine."""
 
-from quorate.kv.errors import CommandError
-from quorate.node.connections.requests import printable
+from quorate.kv.errors import CommandError, printable
 from quorate.protocol.comparison_status import Quarantine
 
 UNCONFIRMED = "unconfirmed"

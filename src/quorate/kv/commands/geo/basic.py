@@ -16,7 +16,7 @@ from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.slices import in_parts, pause_point
 
 GEO = Family("geo", "Positions on the earth")
-_command = partial(GEO.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(GEO.command, level=5, is_raw=True)
 
 POSITION_STEPS = 30
 """To turn a position from text into a score, or back."""

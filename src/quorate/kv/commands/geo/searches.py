@@ -33,7 +33,7 @@ from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 GEO_SEARCHES = Family("geo", "Searches")
-_command = partial(GEO_SEARCHES.command, level=5, counts_own_work=True, is_raw=True, is_slow=True)
+_command = partial(GEO_SEARCHES.command, level=5, is_raw=True, is_slow=True)
 
 
 _BATCH = 32

@@ -34,7 +34,7 @@ from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_ALGEBRA = Family("sorted-set", "Combinations of sorted sets")
-_command = partial(SORTED_ALGEBRA.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(SORTED_ALGEBRA.command, level=5, is_raw=True)
 
 _READ_STEPS: Final = 2
 _LOOKUP_STEPS: Final = 4

@@ -31,7 +31,7 @@ from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_SETS = Family("sorted-set", "Sorted sets")
-_command = partial(SORTED_SETS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(SORTED_SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 19
 """To add, move or remove one member by its name."""

@@ -22,7 +22,7 @@ from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
 SORTED_RANGES = Family("sorted-set", "Ranges")
-_command = partial(SORTED_RANGES.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(SORTED_RANGES.command, level=5, is_raw=True)
 
 _BY_RANK: Final = b"BYRANK"
 _BY_SCORE: Final = b"BYSCORE"

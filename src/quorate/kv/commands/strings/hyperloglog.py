@@ -25,7 +25,7 @@ from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 
 HYPERLOGLOGS = Family("hyperloglog", "HyperLogLogs")
-_command = partial(HYPERLOGLOGS.command, level=5, counts_own_work=True, is_raw=True)
+_command = partial(HYPERLOGLOGS.command, level=5, is_raw=True)
 
 _ELEMENT_STEPS: Final = 12
 _HASHED_BYTES_PER_STEP: Final = 4
