@@ -1,6 +1,6 @@
 """Calls of any command of the catalogue, drawn from its syntax, and data for them to work on."""
 
-from quorate.kv.table.arguments import DATES, KEYS
+from quorate.kv.table.arguments import KEYS, UNIX_TIMES
 
 SIZES = (2, 32, 128, 140)
 """With one more member, the second is no longer packed, and the third is hashed."""
@@ -68,7 +68,7 @@ def draw_call(choices, command, now_ms):
             return f"{prefix}:{choices.pick((*SIZES, 0))}".encode()
         if name in {"numkeys", "numfields"}:
             return b"%d" % repeats
-        if name in DATES:
+        if name in UNIX_TIMES:
             return b"%d" % (now_ms // (1 if "milli" in name else 1000) + choices.below(9))
         return choices.pick(_USUAL.get(name, _USUAL[""]))
 

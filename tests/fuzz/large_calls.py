@@ -7,7 +7,7 @@ does not change by itself.
 import re
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.table.arguments import DATES, KEYS
+from quorate.kv.table.arguments import KEYS, UNIX_TIMES
 
 MIB = 2**20
 _ADDING = {
@@ -175,7 +175,7 @@ def _draw_word(rng, command, name, repeats, length):
         return f"{family}:{rng.choice((0, 1, 2) if 'dest' in name else (0, 0, 0, 1))}".encode()
     if name in {"numkeys", "numfields"}:
         return b"%d" % repeats
-    if name in DATES:
+    if name in UNIX_TIMES:
         return b"%d" % (10**13 if "milli" in name else 10**10)
     if name in {"count", "offset", "limit"} and "rand" not in command.name:
         return b"%d" % abs(rng.choice(_NUMBERS))

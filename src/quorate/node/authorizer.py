@@ -1,11 +1,12 @@
-"""Decides whether the next request of a client goes on, waits, or is refused.
+"""Decides whether the next request of a client proceeds, waits, or is refused.
 
-The check that counts is made where a command takes effect (`kv.machine`). This one comes first, so
-that forbidden commands reach no log. For commands about the node it is the only one.
+The decisive check is made where a command takes effect (`kv.machine`). This earlier check keeps
+forbidden commands out of the log. For commands about the node, it is the only one.
 
-A node may be behind. So before it refuses a request or checks a login, the connection waits
-until the node has the present users, as for a read. Requests that need the cluster anyway wait as
-long as any command, and fail without a majority. Others wait briefly, then the known users decide.
+A node may lag behind. So before it refuses a request or checks a login, the connection waits for a
+read index, which confirms that the node has the current users. Requests that need the cluster
+anyway wait up to the command timeout, and fail without a majority. Other requests wait briefly,
+and are then checked against the users that the node knows.
 """
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
@@ -31,12 +32,12 @@ MAX_LOGIN_WAIT_US = 2_000_000
 """How long a login waits for its turn after failed ones from its address."""
 
 REFUSALS_PER_S = 1_000
-"""In a cluster with users, the clients of a node get no more errors; they wait instead. Those with
-a login and those without are counted apart, so that unauthenticated clients delay no user."""
+"""In a cluster with users, a node delays clients that together cause errors at a higher rate.
+Unauthenticated clients are counted separately, so that they delay no user."""
 FREE_REFUSALS = 10
 """The first errors of a connection never make it wait."""
 MAX_WAITING_UNAUTHENTICATED = 100
-"""Of clients without a login that are delayed. Each one adds to the time of every turn."""
+"""The most unauthenticated clients that can be delayed. Each adds to the time of every turn."""
 _SECOND_US = 1_000_000
 
 
@@ -44,12 +45,7 @@ class Authorizer:
     """Admits the requests of one node.
 
     Args:
-        logins: has the users.
-        parser: of the gateway; knows the level.
-        raft: knows whether there is a leader.
-        limits: of this node.
-        waits: lets connections wait.
-        user_reads: brings the users up to date.
+        user_reads: brings the node's copy of the users up to date.
 
     Attributes:
         refusal: the answer to all requests for the cluster, if this node cannot serve any.
@@ -74,26 +70,24 @@ class Authorizer:
         self._parser = parser
         self._raft = raft
         self._limits = limits
-        self._paid_at = {False: 0, True: 0}  # for the refusals so far, by `is_unauthenticated`
+        self._paid_at = {False: 0, True: 0}  # end of the penalties so far, by `is_unauthenticated`
 
     def admits(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> bool:
-        """Returns whether a request may go on. If not, its connection waits.
+        """Returns whether a request may proceed. If not, its connection waits.
 
         Raises:
             CommandError: it is refused.
         """
         state = connection.state
-        if state.is_trusted and not (command.traits and _needs_present_state(command, state)):
+        if state.is_trusted and not (command.traits and _needs_current_state(command, state)):
             return True
         command.syntax.check_length(arguments)
         if "no_auth" in command.flags:
             credentials = admission_of(command).credentials
-            if (
-                credentials is None or state.transactions.queue is not None
-            ):  # a login is only queued
-                return True
+            if credentials is None or state.transactions.queue is not None:
+                return True  # not a login, or one that is only queued
             return self._admits_login(connection, credentials(arguments), now)
         try:
             return self._admits(connection, command, arguments, now)
@@ -105,15 +99,15 @@ class Authorizer:
     ) -> bool:
         state, auth, traits = connection.state, connection.auth, command.traits_of(arguments)
         has_users = self._parser.level >= Since.USERS
-        is_present = has_users and connection.has_present_users
-        if is_present:
+        is_current = has_users and connection.has_present_users
+        if is_current:
             self._logins.review(state, is_confirmed=True)
             if state.is_revoked and connection.final_reply is None:
                 connection.final_reply = b""
         denial = self._denial(connection, command, arguments)
         # A request carries no password, so only this node can check a login that is not final.
         is_final = state.login is None or state.login.is_final or not has_users
-        if has_users and not is_present:
+        if has_users and not is_current:
             is_write = Trait.CHANGES_USERS in traits or self._is_write(command, arguments)
             is_doubtful = (
                 denial is not None
@@ -135,7 +129,7 @@ class Authorizer:
             ) and self._waits_briefly(connection, now):
                 return False
         if denial is not None:
-            raise self._noted(denial, connection, now)
+            raise self._record_denial(denial, connection, now)
         state.is_trusted = is_final and self._user(connection).id in self._known.users.unrestricted
         auth.has_changed_users = Trait.CHANGES_USERS in traits
         if auth.has_changed_users:  # the client has to see its own change
@@ -149,12 +143,14 @@ class Authorizer:
         is_write = admission_of(command).is_write
         return is_write is not None and is_write(arguments, self._parser.level)
 
-    def _admits_login(self, connection: Connection, guess: Credentials | None, now: int) -> bool:
+    def _admits_login(
+        self, connection: Connection, credentials: Credentials | None, now: int
+    ) -> bool:
         auth = connection.auth
         needs_users = is_unauthenticated = self._logins.is_unauthenticated(connection.state)
-        if guess is not None:
+        if credentials is not None:
             since = now if auth.login_since is None else auth.login_since
-            earliest = self._logins.failed.earliest(connection.addresses[0], guess, since)
+            earliest = self._logins.failed.earliest(connection.addresses[0], credentials, since)
             auth.login_since = since
             may_wait = now < earliest <= since + MAX_LOGIN_WAIT_US
             if may_wait and self._delay(
@@ -187,7 +183,7 @@ class Authorizer:
         return self._raft.leader is not None and self._waits(connection, BRIEF_WAIT_US, now)
 
     def _waits(self, connection: Connection, longest_us: int, now: int) -> bool:
-        """Lets a connection wait, unless that is useless or its requests have waited this long."""
+        """Begins a wait for the current users, unless that is useless or has timed out already."""
         if (
             connection.has_present_users
             or self.refusal is not None
@@ -216,10 +212,10 @@ class Authorizer:
         """Raises `CommandError` if the known users forbid a call."""
         denial = self._denial(connection, command, arguments)
         if denial is not None:
-            raise self._noted(denial, connection, now)
+            raise self._record_denial(denial, connection, now)
 
     def may_monitor(self, connection: Connection) -> bool:
-        """Whether the known users allow `MONITOR` to a client."""
+        """Whether the known users allow a client to use `MONITOR`."""
         return self._denial(connection, self._parser.commands[b"MONITOR"], [b"MONITOR"]) is None
 
     def _user(self, connection: Connection) -> User:
@@ -254,7 +250,10 @@ class Authorizer:
         except CommandError:
             return True
 
-    def _noted(self, denial: CommandError, connection: Connection, now: int) -> CommandError:
+    def _record_denial(
+        self, denial: CommandError, connection: Connection, now: int
+    ) -> CommandError:
+        """Adds a denial to `ACL LOG`, and returns it."""
         if isinstance(denial, DeniedError):
             reason, subject = (
                 ("command", denial.command.encode()) if denial.key is None else ("key", denial.key)
@@ -264,7 +263,7 @@ class Authorizer:
         return denial
 
     def count_refusal(self, connection: Connection, now: int) -> None:
-        """Delays or ends a connection if it and others have caused too many errors."""
+        """Counts an error. Delays or closes the connection if clients cause too many."""
         connection.auth.refusals += 1
         if connection.auth.refusals <= FREE_REFUSALS or self._known.users is FIRST_USERS:
             return
@@ -280,8 +279,8 @@ class Authorizer:
             connection.closing = True
 
 
-def _needs_present_state(command: Definition, state: ConnectionState) -> bool:
-    """Whether a command is admitted only after a check even if its client is trusted."""
+def _needs_current_state(command: Definition, state: ConnectionState) -> bool:
+    """Whether a command has to be checked even if its client is trusted."""
     return (
         Trait.ABOUT_USERS in command.traits
         or Trait.READS_SETTINGS in command.traits

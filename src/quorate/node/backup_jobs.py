@@ -1,4 +1,4 @@
-"""The work on files that a backup needs, and its results. The driver gives it to a thread.
+"""The file operations of a backup, and their results. The driver runs them in a thread.
 
 Jobs are done in order. A result carries the number of its backup, which may have ended meanwhile.
 """
@@ -74,14 +74,14 @@ BackupResult = BackupOpened | BackupChecked | BackupRead | BackupClosed | Backup
 
 
 class BackupJobs:
-    """Does jobs on the files of a store, in any one thread."""
+    """Runs jobs on the files of a store. Only one thread may use it."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._backup: Backup | None = None
 
     def do(self, job: BackupJob, *, date_s: int) -> BackupResult:
-        """Does a job; `date_s` is the present date, in seconds since 1970.
+        """Runs a job; `date_s` is the current Unix time in seconds.
 
         Raises:
             StorageError: the snapshot cannot be read. The result is `BackupFailed` then.

@@ -1,9 +1,9 @@
-"""Downloads of `QUORATE.BACKUP`, which are one state of the cluster as a file (`storage.backup`).
+"""Downloads by `QUORATE.BACKUP`. A backup is the cluster's state in one file (`storage.backup`).
 
 1. `BEGIN` is a linearizable read. When it is confirmed, this node has applied every write that was
-   acknowledged before, and a snapshot from then on has them all.
-2. `PROGRESS` tells how far the snapshot is taken and checked.
-3. Each `READ` answers the next piece. While the disk has not delivered it, the connection waits.
+   acknowledged before, and any later snapshot contains them all.
+2. `PROGRESS` reports how much of the snapshot has been written and checked.
+3. Each `READ` returns the next piece. Until the disk has delivered it, the connection waits.
 
 A backup keeps its snapshot on the disk even when newer ones replace it. So a node has one backup at
 a time, which ends with its last piece, with its connection, or after `IDLE_US` without a command.
@@ -35,13 +35,13 @@ from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.replica.replica import Replica
 
 PIECE_BYTES = 64 * 1024
-"""Of each reply to `READ` but the last. It is part of the protocol."""
+"""The size of each reply to `READ` except the last. It is part of the protocol."""
 PIECES_AT_A_TIME = 16
-"""Pieces that are read from the disk together. Less than twice as many wait in memory."""
+"""Pieces that are read from the disk together. Fewer than twice as many wait in memory."""
 IDLE_US = 30_000_000
 """A backup ends when its client has sent none of its commands for this time."""
 _NOT_TIMED = 0
-"""The deadline after a `BEGIN`, whose read may have taken long: the next turn starts the time."""
+"""The deadline after a `BEGIN`, whose read may have taken long: the next turn starts the timer."""
 
 TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
 
@@ -65,14 +65,14 @@ class _Download:
     """One backup.
 
     Attributes:
-        number: in its jobs.
-        connection: of its client.
-        index: the least index that it has to cover; once it is open, the one that it covers.
-        stage: as `PROGRESS` answers it.
-        size: of the file; 0 until it is open.
-        done: bytes that are checked, and then bytes that were sent.
+        number: identifies it in jobs and their results.
+        connection: the client that downloads it.
+        index: the lowest index that it has to cover; once it is open, the index that it covers.
+        stage: what `PROGRESS` reports.
+        size: the file's size in bytes; 0 until it is open.
+        done: the bytes checked so far, and later the bytes sent.
         fetched: bytes that the disk has delivered.
-        pieces: those that were not sent yet.
+        pieces: fetched, but not yet sent.
         is_fetching: whether a `ReadBackup` has no result yet.
     """
 
@@ -179,7 +179,7 @@ class Backups:
         self.jobs, self._log_lines = [], []
 
     def take_result(self, result: BackupResult) -> None:
-        """Takes in the result of a job."""
+        """Handles the result of a job."""
         download = self._download
         if download is None or download.number != result.number:
             return

@@ -35,12 +35,12 @@ _TOO_LARGE_WITHOUT_LOGIN = encode_error("NOAUTH", "Authentication required.")
 
 
 class Dispatcher:
-    """Handles the requests of all connections of one node. Its arguments are the gateway's parts.
+    """Handles the requests of all connections of one node.
 
     Attributes:
-        killed: the ids of connections that the gateway has to end at once.
-        retry_notice: for the log.
-        shedding: of the clients, when the node cannot serve.
+        killed: the ids of connections that the gateway has to close immediately.
+        retry_notice: warns in the log that a client may have sent a write twice.
+        shedding: sends clients to other nodes while this one cannot serve.
     """
 
     def __init__(
@@ -123,7 +123,7 @@ class Dispatcher:
                 elif not connection.state.is_trusted and self._logins.is_unauthenticated(
                     connection.state
                 ):
-                    self._authorizer.count_refusal(connection, now)  # such as `RESET` without end
+                    self._authorizer.count_refusal(connection, now)  # limits a flood of `RESET`
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
         self._count_incomplete(connection, now)
@@ -163,7 +163,7 @@ class Dispatcher:
             request.begin(now=now)
 
     def _read_request(self, connection: Connection, arguments: Arguments, now: int) -> None:
-        """Handles a request, or lets its connection wait."""
+        """Handles a request, or makes its connection wait."""
         state = connection.state
         queue = state.transactions.queue
         if queue is not None and self._is_queued(arguments):
@@ -175,8 +175,8 @@ class Dispatcher:
             if self._admits(connection, command, arguments, now):
                 self._run(connection, command, arguments, now)
             return
-        is_usual = state.is_trusted and not self.shedding.obstacle
-        if is_usual or self._admits(connection, command, arguments, now):
+        needs_no_check = state.is_trusted and not self.shedding.obstacle
+        if needs_no_check or self._admits(connection, command, arguments, now):
             size = pending_bytes(arguments)
             request = self._parser.parse(command, arguments, state, size)
             if self._monitors.count:
@@ -186,7 +186,7 @@ class Dispatcher:
     def _admits(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> bool:
-        """Returns whether a request goes on. If not, its connection waits or ends."""
+        """Returns whether a request may proceed. If not, its connection waits or is closed."""
         if (
             self.shedding.obstacle
             and self.shedding.note_command(connection, command, now)
@@ -200,7 +200,7 @@ class Dispatcher:
     def _run(
         self, connection: Connection, command: NodeCommand, arguments: Arguments, now: int
     ) -> None:
-        """Executes a command of the node, and carries its result out."""
+        """Executes a node command and acts on its result."""
         size = pending_bytes(arguments)
         context = NodeContext(self._node, self._gateway, connection, arguments, size, now)
         command.syntax.check_length(arguments)
@@ -231,7 +231,7 @@ class Dispatcher:
         now: int,
         barrier: Barrier | None = None,
     ) -> None:
-        """Begins a request that needs other nodes; a long one after its job."""
+        """Begins a request that needs other nodes. A long one begins when its parsing job ends."""
         if self._long_requests and connection.id in self._long_requests:
             self._long_requests[connection.id].begin = partial(
                 self._begin, connection, command, arguments, request, size, barrier=barrier
@@ -248,7 +248,7 @@ class Dispatcher:
             if barrier is None and self._replica.jobs.is_busy:  # the reply may have any size
                 barrier = Barrier(request)
         if barrier is not None and barrier.finish is not None:
-            self._pending.begin_chunk()  # for a slot of its own
+            self._pending.begin_chunk()  # so that it gets a slot of its own
         slot = self._pending.add(connection, request, size=size, now=now)
         slot.measure(command, arguments, size)
         if barrier is not None:

@@ -1,6 +1,6 @@
-"""How a node treats a command about a connection or a node, beyond what Redis's flags say.
+"""How a node treats a node command, beyond what Redis's flags say.
 
-A definition lists its traits, and those of a subcommand add to them. Other code asks for a trait,
+A definition lists its traits, and a subcommand can add more. Other code asks for a trait,
 never for a name.
 """
 
@@ -15,15 +15,15 @@ class Trait(Enum):
     ON_DATA = auto()
     """It reads or writes the data, and so needs the cluster."""
     NO_RULE = auto()
-    """Every user may send it. It is checked by what it contains, or by what it amounts to."""
+    """Every user may send it. Only the commands that it carries or stands for are checked."""
     ABOUT_USERS = auto()
     """It depends on the users, so it is checked even for a client that may do everything."""
     READS_USERS = auto()
-    """It shows users. The node confirms first that it knows the present ones."""
+    """It shows users. The node first confirms that its copy of them is current."""
     CHANGES_USERS = auto()
-    """As `READS_USERS`, and later commands of the connection are checked by the changed users."""
+    """It waits like `READS_USERS`, and the connection's later commands see the changed users."""
     READS_SETTINGS = auto()
-    """It shows or compares the cluster's settings. The node waits briefly for the present ones."""
+    """It shows or compares the cluster's settings. The node waits briefly for the current ones."""
 
     # ------------------------------------------------------------------ transactions
 
@@ -36,14 +36,14 @@ class Trait(Enum):
     WATCHES = auto()
     """It guards the next transaction. If it is refused, that transaction is refused too."""
     SELECTS = auto()
-    """In a transaction, its argument is the database of the commands behind it."""
+    """In a transaction, its argument is the database of the commands after it."""
 
     # ------------------------------------------------------------------ inside other commands
 
     WRITE = auto()
     """Its function only returns a `Write`, so a session can carry it as a write on the data."""
     RELAYED = auto()
-    """A node passes it on to another member on request."""
+    """`QUORATE.ASK` can relay it to another member."""
 
     # ------------------------------------------------------------------ monitoring
 
@@ -52,6 +52,6 @@ class Trait(Enum):
     POLLED = auto()
     """Monitoring sends it all the time. It stays out of the slow log, which it would fill."""
     OBSERVES_NODE = auto()
-    """Its client wants this very node, and stays connected while the node cannot serve."""
+    """Its client wants this particular node, and stays connected while the node cannot serve."""
     SHOWN_IF_VALID = auto()
-    """`MONITOR` shows it only if its arguments are right, as it does a command on the data."""
+    """`MONITOR` shows it only if its arguments are valid, like a command on the data."""

@@ -1,4 +1,4 @@
-"""What collections ask of a node: limits on the memory of data and of replies."""
+"""How a node limits the memory of collections and of their replies."""
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode

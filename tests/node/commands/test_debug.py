@@ -1,4 +1,4 @@
-"""`DEBUG`: the node tells its driver how long to block, and the digest of its data."""
+"""`DEBUG`: blocking a node for a while, and the digest of its data."""
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode

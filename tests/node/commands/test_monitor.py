@@ -1,4 +1,4 @@
-"""`MONITOR` shows the commands of a node, and harms neither it nor secrets."""
+"""`MONITOR` shows the commands of a node without slowing it down or revealing passwords."""
 
 from contextlib import closing
 

@@ -1,4 +1,4 @@
-"""What programs ask a Redis about itself and its clients: CLIENT, CONFIG, SENTINEL and others."""
+"""Commands about a node and its clients: `CLIENT`, `CONFIG`, `SENTINEL` and others."""
 
 import pytest
 from tests.node.cluster import SECOND, Cluster

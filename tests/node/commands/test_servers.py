@@ -1,4 +1,4 @@
-"""`QUORATE.SERVERS`: where clients reach the members, and as of which entry of the log."""
+"""`QUORATE.SERVERS`: the members' client addresses, and the log index at which they hold."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Users in a cluster: a change holds for all that comes after it, also on nodes that are behind."""
+"""Users in a cluster: a change applies to all later requests, even on nodes that lag behind."""
 
 from types import SimpleNamespace
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 ANY: Final = 0
-"""Either right will do: the command tells only whether a key exists, or its type or length."""
+"""Either right is enough: the command reveals only whether a key exists, or its type or length."""
 READ: Final = 1
 WRITE: Final = 2
 READ_ALL: Final = 4
@@ -15,14 +15,14 @@ RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
 UsedKeys = list[tuple[bytes, int]]
 """The keys of a call, each with the rights that it needs."""
 FindKeys = Callable[[list[bytes]], UsedKeys]
-"""Takes name and arguments of a call that has enough arguments, and may be wrong otherwise."""
+"""Takes the name and arguments of a call. There are enough arguments, but they may be invalid."""
 
 CATEGORIES = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap"),
     *("hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous"),
     *("connection", "transaction", "scripting", "quorate"),
 )
-"""Those of Redis, and `quorate` for the administration of the cluster."""
+"""Redis's categories, and `quorate` for the administration of the cluster."""
 
 _IMPLIED = {
     "readonly": ("read",),
@@ -30,16 +30,16 @@ _IMPLIED = {
     "generic": ("keyspace",),
     "sorted-set": ("sortedset",),
     "transactions": ("transaction",),
-    "quorate": (),  # this group has the commands of sessions too
+    "quorate": (),  # this group also has the session commands, which are not for administration
 }
 
 
-def categories_of(traits: str) -> tuple[str, ...]:
+def categories_of(flags: str) -> tuple[str, ...]:
     """Returns the categories that follow from flags, a group, and words such as `@dangerous`.
 
     A word such as `@!keyspace` takes a category away.
     """
-    found = {each for word in traits.split() for each in _IMPLIED.get(word, [word.lstrip("@")])}
+    found = {each for word in flags.split() for each in _IMPLIED.get(word, [word.lstrip("@")])}
     if "fast" not in found:
         found.add("slow")
     return tuple(each for each in CATEGORIES if each in found and f"!{each}" not in found)

@@ -8,9 +8,9 @@ INTEGERS = frozenset(
         *("milliseconds", "seconds", "start"),
     }
 )
-"""Arguments with these names are integers, and so are those in `DATES`."""
+"""Arguments with these names are integers, and so are the `UNIX_TIMES`."""
 
-DATES = frozenset({"unix-time-milliseconds", "unix-time-seconds"})
+UNIX_TIMES = frozenset({"unix-time-milliseconds", "unix-time-seconds"})
 
 KEYS = frozenset({"destination", "destkey", "key", "key1", "key2", "newkey", "source"})
 
@@ -19,7 +19,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
     """One argument, or a group of them.
 
     Attributes:
-        name: as in the syntax.
+        name: its name in the syntax.
         token: a word in capitals that comes first; empty if there is none.
         is_optional: whether it may be missing.
         is_multiple: whether it may be repeated.
@@ -41,7 +41,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
             return "oneof" if self.is_choice else "block"
         if not self.name:
             return "pure-token"
-        if self.name in DATES:
+        if self.name in UNIX_TIMES:
             return "unix-time"
         if self.name in INTEGERS:
             return "integer"
@@ -51,7 +51,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def length(self) -> int:
-        """How many words it takes."""
+        """How many arguments of a call it takes up, at least."""
         if self.is_choice:
             return min(part.length for part in self.parts)
         own = sum(part.length for part in self.parts) if self.parts else int(bool(self.name))

@@ -1,4 +1,4 @@
-"""What defines a command: its syntax, its flags, a sentence on it, and the function that runs it.
+"""What defines a command: its syntax, its flags, a summary, and the function that runs it.
 
 Everything that a node knows of a command comes from here: how its arguments are checked, what
 `COMMAND` says of it, its place in the manual, and where it may be used. Each module of commands has
@@ -38,16 +38,16 @@ FindCostKeys = Callable[[list[bytes]], tuple[int, ...]]
 
 
 class Returns(Enum):
-    """The stored data in a reply, from which a node guesses its size before it exists."""
+    """Which stored data a reply contains. A node estimates the reply's size from it in advance."""
 
     OTHER = auto()
-    """Of a write: little, or what it removes, which it cannot answer twice."""
+    """None of the others. Such a write returns little, or data that it removes."""
     VALUES = auto()
     """A read that answers with the whole strings of its keys."""
     OLD_VALUE = auto()
     """A write that answers with the string that its key had."""
     OLD_VALUE_WITH_GET = auto()
-    """As `OLD_VALUE`, if the call has the option `GET`."""
+    """Like `OLD_VALUE`, if the call has the option `GET`."""
     ELEMENT = auto()
     """A write that moves an element of its first key, and answers with it."""
     MEMBERS = auto()
@@ -55,7 +55,7 @@ class Returns(Enum):
 
 
 class Definition:
-    """What all commands have, those on the data and those about a connection or a node.
+    """What commands on the data and node commands have in common.
 
     Categories and rights decide what an entry does, so they belong to a feature level.
 
@@ -65,13 +65,13 @@ class Definition:
             that finds them; see `access.RIGHTS`.
 
     Attributes:
-        name: in lower case.
+        name: the command's name, in lower case.
         syntax: checks the arguments.
-        flags: as Redis names them.
-        group: of commands, as Redis names it.
+        flags: Redis's flags, such as `readonly`.
+        group: the name of its group in Redis.
         summary: one sentence for people.
         level: the feature level that adds it.
-        categories: for permissions.
+        categories: its ACL categories.
         subcommands: None if it has none.
         traits: how a node treats it; see `node.traits`. A command on the data has none.
         is_write: whether it is a command on the data that goes through the log.
@@ -146,14 +146,14 @@ class Command(Definition):
 
     Args:
         keys: by default `r` for a read and `w` for a write.
-        cost_keys: of a command on scripts, which costs what its script costs.
+        cost_keys: finds the cost keys of a scripting command, which costs what its script costs.
 
     Attributes:
         run: executes it.
         may_add_data: whether `maxmemory` refuses it.
         is_slow: whether it may take some milliseconds.
         counts_own_work: whether it counts its work and checks the size of its reply at every
-            level that has it. The first commands on strings and keys do not.
+            level that has it. This follows from `level`: only the earliest commands do not.
         returns: the stored data in its reply.
         cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
         is_cheap: whether a call without options is quick and has a short reply.
@@ -193,7 +193,7 @@ class Command(Definition):
         self._find_cost_keys = cost_keys
 
     def cost_keys(self, arguments: list[bytes]) -> tuple[int, ...]:
-        """Returns the key by which a node estimates a call that may take long; else nothing."""
+        """Returns the key by which a node estimates the work of a call, if it may take long."""
         if self._find_cost_keys is not None:
             return self._find_cost_keys(arguments)
         return (self.cost_key,) if self.cost_key else ()
@@ -211,23 +211,19 @@ class Command(Definition):
             return None
         return arguments[1] if "GET" in options else None
 
-    def execute(self, context: Context, words: list[bytes]) -> Reply:
-        """Runs the command.
-
-        Args:
-            context: gets the options.
-            words: its name and arguments.
+    def execute(self, context: Context, arguments: list[bytes]) -> Reply:
+        """Runs a call, given as name and arguments. Sets `context.options` to its options.
 
         Raises:
-            CommandError: it changed nothing.
+            CommandError: the call has failed, and has changed nothing.
         """
-        if len(words) == self.syntax.plain_length:
+        if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
-            return self.run(context, *words[1:])
-        arguments, context.options = self.syntax.parse(words)
-        if len(words) > PART_ITEMS:
+            return self.run(context, *arguments[1:])
+        values, context.options = self.syntax.parse(arguments)
+        if len(arguments) > PART_ITEMS:
             pause_point()
-        return self.run(context, *arguments)
+        return self.run(context, *values)
 
     def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:
         """Does what `execute` does, and notes the work for the node's estimates."""
@@ -244,11 +240,11 @@ class Family:
     """The commands of one module.
 
     Args:
-        group: as Redis names it.
-        title: of their section in the manual.
+        group: the name of their group in Redis.
+        title: the heading of their section in the manual.
 
     Attributes:
-        commands: by name, in capitals.
+        commands: the definitions, by name in capitals.
     """
 
     def __init__(self, group: str, title: str = "") -> None:

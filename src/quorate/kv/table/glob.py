@@ -1,8 +1,8 @@
-r"""Patterns for names as Redis has them (`stringmatchlen`): `*`, `?`, `[a-c]`, `[^a]` and `\*`.
+r"""Redis's glob patterns (`stringmatchlen`): `*`, `?`, `[a-c]`, `[^a]` and `\*`.
 
-Not by `fnmatch`: it compiles each pattern to a regular expression, which takes a hundred times as
-long as one match of a short name and seconds for a pattern of a megabyte. What is done here depends
-on the length of the name and hardly on that of the pattern, and nothing is kept.
+`fnmatch` does not fit: it compiles each pattern to a regular expression, which takes a hundred
+times as long as one match of a short name, and seconds for a pattern of a megabyte. The work here
+depends on the length of the name and hardly on the length of the pattern, and nothing is cached.
 """
 
 from quorate.slices import pause_point
@@ -16,9 +16,9 @@ _CLOSE, _CARET, _DASH = b"]^-"
 
 
 def glob_matches(pattern: bytes, name: bytes) -> bool:
-    """Whether a pattern describes a whole name; letters in their own case."""
+    """Whether a pattern matches a whole name. Case matters."""
     position = at = 0
-    after_star: int | None = None  # where the pattern goes on after its last star so far,
+    after_star: int | None = None  # where the pattern continues after its last star so far,
     tried = 0  # and up to where in the name that star has been stretched
     rounds = 0
     while True:
@@ -45,7 +45,7 @@ def glob_matches(pattern: bytes, name: bytes) -> bool:
 
 
 def glob_steps(pattern: bytes, names: list[bytes]) -> int:
-    """Returns about how many steps (`Call.spend`) it can take to match these names."""
+    """Returns about how many steps (`Context.spend`) it can take to match these names."""
     return steps_to_match(pattern, len(names), sum(map(len, names)))
 
 
@@ -55,12 +55,12 @@ def steps_to_match(pattern: bytes, count: int, size: int) -> int:
 
 
 def retried_part(pattern: bytes) -> bytes:
-    """Returns what stands behind the first star, and so may be tried at every byte of a name."""
+    """Returns the part after the first star, which may be tried at every byte of a name."""
     return pattern.removesuffix(b"*").partition(b"*")[2]
 
 
 def _match_one(pattern: bytes, position: int, byte: int) -> int | None:
-    """Where the pattern goes on if its next element describes the byte."""
+    """Returns where the pattern continues if its next element matches the byte."""
     if position == len(pattern):
         return None
     element = pattern[position]
@@ -75,7 +75,7 @@ def _match_one(pattern: bytes, position: int, byte: int) -> int | None:
 
 
 def _match_class(pattern: bytes, position: int, byte: int) -> int | None:
-    """Where the pattern goes on behind a class, of which `position` is the inside."""
+    """Returns the position after a class if it matches the byte. `position` is after its `[`."""
     end = len(pattern)
     excluded = position < end and pattern[position] == _CARET
     position += excluded

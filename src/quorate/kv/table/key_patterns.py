@@ -1,7 +1,7 @@
 """Patterns of `glob` as regular expressions, for many or long names.
 
-The rule of a user meets every key of every command, and `KEYS` meets every key of a database.
-`glob_matches` takes a third of a second for each megabyte of them.
+A user's rules are matched against every key of every command, and the pattern of `KEYS` against
+every key of a database. `glob_matches` takes a third of a second for each megabyte of keys.
 """
 
 import re
@@ -11,7 +11,7 @@ from quorate.kv.table.glob import glob_matches
 from quorate.slices import pause_point
 
 Matcher = Callable[[bytes], object]
-"""Returns None unless the pattern describes the whole key."""
+"""Returns None unless the pattern matches the whole key."""
 
 _elements = re.compile(rb"\[\^?(?:\\.|[^\]]-.|[^\]])*\]?|\\.|.", re.DOTALL).findall
 _BYTES = [bytes([byte]) for byte in range(256)]

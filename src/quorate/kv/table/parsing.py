@@ -14,7 +14,7 @@ def syntax_error() -> CommandError:
 
 
 def parse_at_least(argument: bytes, least: int, error: str) -> int:
-    """Returns an integer from `least` on. Any other argument is refused with the given text."""
+    """Returns an integer of at least `least`. Any other argument is refused with the given text."""
     try:
         number = parse_integer(argument)
     except CommandError:
@@ -25,12 +25,12 @@ def parse_at_least(argument: bytes, least: int, error: str) -> int:
 
 
 def parse_count(argument: bytes) -> int:
-    """Returns how many members to pop, from 0 on."""
+    """Returns how many members to pop: 0 or more."""
     return parse_at_least(argument, 0, "value is out of range, must be positive")
 
 
 def parse_signed_count(argument: bytes) -> int:
-    """Returns an integer that has 64 bits with either sign."""
+    """Returns an integer that fits into 64 bits even when it is negated."""
     number = parse_integer(argument)
     if number < -MAX_INTEGER:
         raise CommandError(
@@ -40,16 +40,16 @@ def parse_signed_count(argument: bytes) -> int:
 
 
 def parse_numkeys(argument: bytes) -> int:
-    """Returns how many keys follow, from 1 on."""
+    """Returns how many keys follow: 1 or more."""
     return parse_at_least(argument, 1, "numkeys should be greater than 0")
 
 
 def parse_either(argument: bytes, first: bytes, second: bytes) -> bool:
-    """Returns whether an argument is the first of two words in capitals; it has to be one."""
-    word = argument.upper()
-    if word not in {first, second}:
+    """Returns whether an argument is the keyword `first`. Refuses it unless it is either one."""
+    keyword = argument.upper()
+    if keyword not in {first, second}:
         raise syntax_error()
-    return word == first
+    return keyword == first
 
 
 def parse_multi_pop(

@@ -13,7 +13,7 @@ _is_name = re.compile(rb"\w+").fullmatch
 
 
 def _words(source: bytes, *, if_endless: str, if_malformed: str) -> list[bytes]:
-    """Splits the first line. The end of a word may stand in quotes."""
+    """Splits the first line. The end of a word may be quoted."""
     end = source.find(b"\n", 0, _MAX_LINE_BYTES)
     if end < 0:
         raise CommandError(if_endless)

@@ -32,14 +32,14 @@ class Subcommand(NamedTuple):
     """One form of a subcommand. Its forms differ in their number of arguments.
 
     Attributes:
-        name: as in rules, such as `client|id`.
-        syntax: as `HELP` shows it; empty for the call without a subcommand.
+        name: its name in ACL rules, such as `client|id`.
+        syntax: the line that `HELP` shows; empty for the call without a subcommand.
         summary: one sentence for people.
-        categories: for permissions.
-        traits: see `Definition`.
+        categories: its ACL categories.
+        traits: the traits that it adds to those of its command.
         is_listed: whether `HELP` shows it.
         wrong_length: the error for a wrong number of arguments; empty if any number will do.
-        least_length: of a call, with the name of the subcommand.
+        least_length: the minimum number of arguments, including the subcommand's name.
     """
 
     name: str
@@ -52,7 +52,7 @@ class Subcommand(NamedTuple):
     least_length: int
 
     def takes(self, length: int) -> bool:
-        """Whether a call may have this length. The function refuses a surplus of optional parts."""
+        """Whether a call may have this length. The function itself limits optional arguments."""
         if length == self.least_length or not self.wrong_length:
             return True
         return length > self.least_length and "[" in self.syntax
@@ -63,13 +63,13 @@ class Subcommands(Generic[ResultT]):
 
     Args:
         command: its name, in capitals.
-        flags: of a subcommand that names none; see `access.categories_of`. With None, rules cannot
-            name single subcommands.
+        flags: the default flags of its subcommands; see `access.categories_of`. With None, rules
+            cannot name single subcommands.
         error: replaces both `UNKNOWN` and `WRONG_NUMBER`.
 
     Attributes:
         has_rules: whether rules can name single subcommands.
-        forms: in the order of their definition.
+        forms: all forms of all subcommands, in the order of their definition.
     """
 
     def __init__(self, command: str, flags: str | None, *, error: str = "") -> None:
@@ -90,9 +90,9 @@ class Subcommands(Generic[ResultT]):
         wrong_length: str | None = None,
     ) -> Callable[[Callable[..., ResultT | Reply]], Callable[..., ResultT | Reply]]:
         """Returns a decorator for a function that gets the context and the further arguments."""
-        word = syntax.partition(" ")[0]
+        name = syntax.partition(" ")[0]
         form = Subcommand(
-            f"{self._command}|{word}".lower(),
+            f"{self._command}|{name}".lower(),
             syntax,
             summary,
             categories_of(self._flags if flags is None else flags),
@@ -104,7 +104,7 @@ class Subcommands(Generic[ResultT]):
 
         def add(run: Callable[..., ResultT | Reply]) -> Callable[..., ResultT | Reply]:
             self.forms.append(form)
-            self._runs.setdefault(word.encode() or None, []).append((form, run))
+            self._runs.setdefault(name.encode() or None, []).append((form, run))
             return run
 
         return add
@@ -120,22 +120,22 @@ class Subcommands(Generic[ResultT]):
                 lines += [form.syntax or "(no subcommand)", f"    {form.summary}"]
         return [SimpleString(line) for line in lines]
 
-    def find(self, word: bytes) -> Subcommand | None:
+    def find(self, given: bytes) -> Subcommand | None:
         """Returns the first form of the subcommand with this name."""
-        found = self._runs.get(word[:_LONGEST_NAME].upper())
+        found = self._runs.get(given[:_LONGEST_NAME].upper())
         return None if found is None else found[0][0]
 
     def rules(self) -> dict[str, tuple[str, ...]]:
-        """Returns the categories by name. Subcommands with equal categories stand together."""
+        """Returns the categories by name. Subcommands with equal categories are adjacent."""
         forms = sorted(self.forms, key=lambda form: (form.syntax == "HELP", form.name))
         groups = [form.categories for form in forms if form.syntax]
         forms = [form for form in forms if form.syntax and self.has_rules]
         forms.sort(key=lambda form: (groups.index(form.categories), form.name))
         return {form.name: form.categories for form in forms}
 
-    def unknown(self, word: bytes) -> CommandError:
-        """Returns the error for a word that names no subcommand."""
-        return self.refusal(self._error or UNKNOWN, word)
+    def unknown(self, given: bytes) -> CommandError:
+        """Returns the error for an argument that names no subcommand."""
+        return self.refusal(self._error or UNKNOWN, given)
 
     def execute(self, context: object, arguments: Sequence[bytes]) -> ResultT | Reply:
         """Runs the subcommand that the first argument names."""

@@ -1,11 +1,11 @@
 """The syntax of a command, from one line as in the documentation of Redis.
 
-`SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]` says all that a server has to know:
+`SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]` says all that a node has to know:
 how many arguments there may be, where the keys are, which options exist and exclude each other, and
 what `COMMAND DOCS` answers.
 
 Words in capitals are sent as they are, the others are names of arguments. What is in brackets may
-be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for one of both.
+be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for either one.
 """
 
 import re
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple, cast
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.arguments import DATES, INTEGERS, KEYS, parse_arguments
+from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, parse_arguments
 from quorate.protocol.integers import MAX_INTEGER, matches_integer
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -28,7 +28,7 @@ def parse_integer(argument: bytes) -> int:
     """Returns a signed integer of 64 bits.
 
     Raises:
-        CommandError: the argument is none.
+        CommandError: the argument is not such an integer.
     """
     length = len(argument)
     if length <= _SAFE_DIGITS and argument.isdigit() and (length == 1 or argument[0] != _ZERO):
@@ -38,12 +38,12 @@ def parse_integer(argument: bytes) -> int:
     raise CommandError("value is not an integer or out of range")
 
 
-def _arguments(words: list[bytes], end: int) -> list[bytes | int]:
-    """Returns the words between the name and `end`. There may be a million: it copies them once."""
-    arguments = cast("list[bytes | int]", words[1:end])
+def _values(arguments: list[bytes], end: int) -> list[bytes | int]:
+    """Copies the arguments between the name and `end`. There may be a million of them."""
+    values = cast("list[bytes | int]", arguments[1:end])
     if end > PART_ITEMS:
         pause_point()
-    return arguments
+    return values
 
 
 class _Option(NamedTuple):
@@ -57,17 +57,17 @@ class Syntax:
     """The parsed syntax of one command.
 
     Args:
-        text: as in the documentation of Redis.
-        unknown_option: the error for one; `{}` stands for what was sent.
+        text: the line, as in the documentation of Redis.
+        unknown_option: the error for an unknown option; `{}` stands for what was sent.
         is_raw: whether the command reads its arguments itself, and only their number is checked.
 
     Attributes:
         text: the line that it was made from.
-        name: of the command, in lower case.
-        arguments: after the name.
-        arity: how many words a call has, its name included; negative: at least that many.
-        plain_length: a call of this many words is right whatever they are; 0 if there is no such.
-        keys: positions of the first and the last key, and from one to the next, as in `COMMAND`.
+        name: the command's name, in lower case.
+        arguments: what follows the name.
+        arity: the length of a call, including its name. A negative number is a minimum.
+        plain_length: any call of this length is valid; 0 if there is no such length.
+        keys: positions of the first and the last key, and the step between keys, as in `COMMAND`.
             The last one counts from the end if it is negative. All are 0 if there is no key.
     """
 
@@ -77,9 +77,9 @@ class Syntax:
         self._is_raw = is_raw
         self.text = text
         self._unknown_option = unknown_option
-        words = re.findall(r"[\[\]|<>]|[^\s\[\]|<>]+", text)
-        self.name: str = words[0].lower()
-        self.arguments, rest = parse_arguments(words[1:])
+        tokens = re.findall(r"[\[\]|<>]|[^\s\[\]|<>]+", text)
+        self.name: str = tokens[0].lower()
+        self.arguments, rest = parse_arguments(tokens[1:])
         assert not rest, f"brackets in {text!r}"
         fixed = [argument for argument in self.arguments if not argument.is_optional]
         self._fixed = 1 + sum(argument.length for argument in fixed)
@@ -91,7 +91,7 @@ class Syntax:
         self._integers = [
             position
             for position, argument in enumerate(fixed, 1)
-            if argument.name in INTEGERS | DATES
+            if argument.name in INTEGERS | UNIX_TIMES
         ]
         self._options = dict(self._find_options())
         self.plain_length = 0 if self._integers and not is_raw else self._fixed
@@ -121,21 +121,18 @@ class Syntax:
 
     # ------------------------------------------------------------------ a call
 
-    def parse(self, words: list[bytes]) -> tuple[list[bytes | int], Options]:
-        """Returns the arguments of a call in order, and its options.
-
-        Args:
-            words: the name of the command and its arguments.
+    def parse(self, arguments: list[bytes]) -> tuple[list[bytes | int], Options]:
+        """Returns the positional values and the options of a call, given as name and arguments.
 
         Raises:
             CommandError: the call does not have this syntax.
         """
-        given = len(words)
+        given = len(arguments)
         if given == self.plain_length:
-            return _arguments(words, given), {}
-        self.check_length(words)
+            return _values(arguments, given), {}
+        self.check_length(arguments)
         if self._is_raw:
-            return _arguments(words, given), {}
+            return _values(arguments, given), {}
         if self._step:
             if (given - self._fixed) % self._step:
                 raise self._wrong_number
@@ -143,21 +140,21 @@ class Syntax:
             raise self._wrong_number
         options: Options = {}
         if self._options and given > self._fixed:
-            options = self._parse_options(words[self._fixed :])
+            options = self._parse_options(arguments[self._fixed :])
             given = self._fixed
-        arguments = _arguments(words, given)
+        values = _values(arguments, given)
         for position in self._integers:
-            arguments[position - 1] = parse_integer(words[position])
-        return arguments, options
+            values[position - 1] = parse_integer(arguments[position])
+        return values, options
 
-    def keys_of(self, words: list[bytes]) -> list[bytes]:
+    def keys_of(self, arguments: list[bytes]) -> list[bytes]:
         """Returns the keys of a call that has this syntax."""
         first, last, step = self.keys
-        return words[first : last % len(words) + 1 : step] if first else []
+        return arguments[first : last % len(arguments) + 1 : step] if first else []
 
-    def check_length(self, words: list[bytes]) -> None:
+    def check_length(self, arguments: list[bytes]) -> None:
         """Refuses a wrong number of arguments."""
-        given = len(words)
+        given = len(arguments)
         if given != self.arity if self.arity > 0 else given < -self.arity:
             raise self._wrong_number
 
@@ -165,17 +162,17 @@ class Syntax:
     def _wrong_number(self) -> CommandError:
         return CommandError(f"wrong number of arguments for '{self.name}' command")
 
-    def _parse_options(self, words: list[bytes]) -> Options:
+    def _parse_options(self, arguments: list[bytes]) -> Options:
         options: Options = {}
         chosen: dict[int, bytes] = {}
-        rest = iter(words)
-        for number, word in enumerate(rest, 1):
+        rest = iter(arguments)
+        for number, argument in enumerate(rest, 1):
             if number % PART_ITEMS == 0:  # options may repeat
                 pause_point()
-            token = word.upper()
+            token = argument.upper()
             option = self._options.get(token)
             if option is None:
-                raise CommandError(self._unknown_option.format(word.decode(errors="replace")))
+                raise CommandError(self._unknown_option.format(argument.decode(errors="replace")))
             if chosen.setdefault(option.group, token) != token:
                 raise CommandError("syntax error")
             if not option.value:
@@ -184,6 +181,6 @@ class Syntax:
             value = next(rest, None)
             if value is None:
                 raise CommandError("syntax error")
-            is_integer = option.value in INTEGERS or option.value in DATES
+            is_integer = option.value in INTEGERS or option.value in UNIX_TIMES
             options[token.decode()] = parse_integer(value) if is_integer else value
         return options

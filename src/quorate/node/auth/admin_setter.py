@@ -1,4 +1,4 @@
-"""Proposes the administrator's password of this node (`known_users`) until the cluster has it."""
+"""Proposes this node's administrator password (`known_users`) until the cluster has it."""
 
 from quorate.kv.formats.entries import encode_request
 from quorate.node.auth.known_users import KnownUsers
@@ -10,7 +10,7 @@ from quorate.wire.resp_reply import OK
 
 
 class AdminSetter:
-    """Sends the change as the write of a client that has disconnected."""
+    """Submits the change as a write that belongs to no connected client."""
 
     def __init__(self, known: KnownUsers, pending: PendingRequests, limits: NodeLimits) -> None:
         self._known = known
@@ -20,7 +20,7 @@ class AdminSetter:
         self._next_at = 0
 
     def advance(self, now: int, *, level: int, can_submit: bool) -> list[str]:
-        """Proposes `admin_change` if it is time; returns lines for the node's log."""
+        """Proposes `admin_change` if it is due; returns lines for the node's log."""
         change, slot = self._known.admin_change, self._slot
         assert change is not None
         if level < Since.USERS:

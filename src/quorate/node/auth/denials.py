@@ -1,4 +1,4 @@
-"""What `ACL LOG` and `INFO` tell of the logins and commands that this node has refused."""
+"""The logins and commands that this node has refused, for `ACL LOG` and `INFO`."""
 
 from collections import Counter, OrderedDict
 from dataclasses import dataclass
@@ -24,10 +24,10 @@ class _Denial:
 
 
 class Denials:
-    """The latest ones.
+    """The latest denials.
 
     Args:
-        counts: gets the number of all, by reason.
+        counts: counts all denials, by reason.
     """
 
     def __init__(self, counts: Counter[str]) -> None:
@@ -38,7 +38,7 @@ class Denials:
     def add(
         self, connection: Connection, now: int, *, reason: str, subject: bytes, user: bytes
     ) -> None:
-        """Adds one. The reason is `auth`, `command` or `key`; the subject is a command or a key."""
+        """Records a denial of `subject`, a command or key. `reason` is auth, command or key."""
         self._counts[reason] += 1
         context = "toplevel" if connection.state.transactions.queue is None else "multi"
         kind = (reason, context, subject[:_SHOWN_BYTES], user[:_SHOWN_BYTES])
@@ -57,7 +57,7 @@ class Denials:
         self._latest.clear()
 
     def describe(self, count: int, now: int, date_ms: int) -> Reply:
-        """Returns the latest ones first; `date_ms` is the date at `now`."""
+        """Returns the denials, newest first; `date_ms` is the Unix time at `now`."""
         latest = islice(reversed(self._latest.items()), max(0, count))
         return [
             {

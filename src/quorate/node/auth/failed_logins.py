@@ -1,7 +1,7 @@
-"""Slows down the logins from an address at which passwords are guessed.
+"""Throttles the logins from an address that guesses passwords.
 
-After some failures, a pause follows each new wrong guess, in which no login from that address is
-checked. Right ones wait too: else a guesser would not have to wait for its answer.
+After a few failures, each new wrong guess starts a pause in which no login from that address is
+checked. Correct logins wait too: otherwise the delay alone would reveal that a guess is wrong.
 
 A program with an outdated password repeats one wrong guess. That teaches it nothing, so only its
 own attempts wait, and other programs behind the same address can log in.
@@ -32,13 +32,13 @@ class _Failures:
 
 
 class FailedLogins:
-    """The recent failures at one node. An address is `HOST:PORT`; a guess is name and password."""
+    """One node's recent failed logins. An address is `HOST:PORT`; a guess is name and password."""
 
     def __init__(self) -> None:
         self._by_host: OrderedDict[str, _Failures] = OrderedDict()
 
     def earliest(self, address: str, guess: tuple[bytes, bytes], arrived_at: int) -> int:
-        """Returns when a login may be checked that has waited since `arrived_at`."""
+        """Returns the earliest time to check a login that has waited since `arrived_at`."""
         failures = self._by_host.get(_host(address)) if self._by_host else None
         if failures is None or arrived_at > failures.last_at + FORGOTTEN_AFTER_US:
             return arrived_at
@@ -63,7 +63,7 @@ class FailedLogins:
             failures.next_at = now + failures.pause_us
 
     def accept(self, address: str, guess: tuple[bytes, bytes]) -> None:
-        """Notes that a guess is right, so that it no longer waits because it once was wrong."""
+        """Notes that a guess is correct, so that it is no longer delayed as a repeated failure."""
         failures = self._by_host.get(_host(address)) if self._by_host else None
         if failures is not None and _fingerprint(guess) in failures.guesses:
             failures.guesses.remove(_fingerprint(guess))
@@ -78,7 +78,7 @@ def _host(address: str) -> str:
 
 
 def origin_of(host: str) -> str:
-    """Returns an IP address; with IPv6 its network, in which a machine can choose any address."""
+    """Returns an IPv4 address, or the /64 network in which an IPv6 host can pick any address."""
     if ":" not in host:
         return host
     parsed = ipaddress.IPv6Address(host)

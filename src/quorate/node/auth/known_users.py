@@ -13,14 +13,14 @@ class KnownUsers:
     """Follows the replicated users.
 
     Args:
-        saved: what the node knew before its start. It counts until the log is applied that far.
-        admin_password: the one that the node was started with.
-        resets_admin: whether `default` gets it in any case, with all permissions.
+        saved: what the node knew before its start. It holds until the log is applied that far.
+        admin_password: the password that the node was started with.
+        resets_admin: whether `default` gets that password in any case, with all permissions.
 
     Attributes:
-        users: by which logins and commands about the node are checked; read-only.
+        users: logins and commands are checked against these; read-only.
         admin_change: what the node has to propose, if anything; read-only.
-        has_admin_password: whether one was given.
+        has_admin_password: whether the node was started with a password.
     """
 
     def __init__(
@@ -41,11 +41,11 @@ class KnownUsers:
         self._add_admin()
 
     def report(self, users: Users) -> None:
-        """Notes the users of a `UsersChanged`. They count from the next `refresh` on."""
+        """Notes the users of a `UsersChanged`. They take effect at the next `refresh`."""
         self._reported = users
 
     def refresh(self, last_applied: int) -> Users | None:
-        """Follows the last report; returns the users to save, if they changed."""
+        """Adopts the last report; returns the users to save, if they changed."""
         users = self._reported
         if users is None or last_applied < self._saved_index:
             return None
@@ -56,7 +56,7 @@ class KnownUsers:
         return users
 
     def mark_caught_up(self) -> None:
-        """Lets the replicated users count. After `quorate recover` the saved ones may be newer."""
+        """Prefers the replicated users. After `quorate recover`, the saved ones may be newer."""
         self._saved_index = 0
 
     def mark_admin_set(self) -> None:

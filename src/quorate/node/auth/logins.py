@@ -1,7 +1,7 @@
 """Logins: which user a client is.
 
-A login is checked by the users that this node knows, so it works without a majority. Commands on
-the data need a *confirmed* login: one that was checked after a read index (`authorizer`).
+A login is checked against the users that this node knows, so it works without a majority. Commands
+on the data need a *confirmed* login: one that was checked after a read index (`authorizer`).
 """
 
 from collections import Counter
@@ -17,20 +17,19 @@ from quorate.node.parsing.definition import Credentials
 from quorate.protocol.levels import Since
 
 MAX_LOGIN_BYTES = 16 * 1024
-"""Of name and password, and of any request of a client that has yet to log in."""
+"""The limit on name and password together, and on any request of an unauthenticated client."""
 
 
 class Logins:
     """Logs clients in.
 
     Args:
-        known: the users.
-        counts: gets the number of refusals, by reason.
+        counts: counts the denials, by reason.
 
     Attributes:
         known: the users that this node knows.
-        failed: slows guessing down.
-        denials: for `ACL LOG`.
+        failed: throttles password guessing.
+        denials: the entries of `ACL LOG`.
     """
 
     def __init__(self, known: KnownUsers, counts: Counter[str]) -> None:
@@ -43,18 +42,24 @@ class Logins:
         return state.login is None and not self.known.users.is_open
 
     def log_in(
-        self, connection: Connection, guess: Credentials, now: int, *, command: bytes, level: int
+        self,
+        connection: Connection,
+        credentials: Credentials,
+        now: int,
+        *,
+        command: bytes,
+        level: int,
     ) -> None:
         """Logs a client in, or raises `CommandError`. `ACL LOG` shows the name of the command."""
         address = connection.addresses[0]
         is_due = connection.auth.due_login == connection.request_number
-        if not is_due and now < self.failed.earliest(address, guess, now):
+        if not is_due and now < self.failed.earliest(address, credentials, now):
             text = "too many failed logins from this address: this one was not checked"
             raise CommandError(text, code="TRYAGAIN")
-        name, password = guess
+        name, password = credentials
         user = self.known.users.authenticate(name, password)
         if user is None:
-            self.failed.add(address, guess, now)
+            self.failed.add(address, credentials, now)
             self.denials.add(connection, now, reason="auth", subject=command, user=name)
             text = "invalid username-password pair or user is disabled"
             if connection.has_present_users or level < Since.USERS:
@@ -62,18 +67,16 @@ class Logins:
             raise CommandError(
                 f"{text}, as far as this node knows without a leader", code="UNAVAILABLE"
             )
-        self.failed.accept(address, guess)
+        self.failed.accept(address, credentials)
         connection.state.log_in(Login(user.id, name, password))
         self.review(
             connection.state, is_confirmed=connection.has_present_users and level >= Since.USERS
         )
 
     def review(self, state: ConnectionState, *, is_confirmed: bool) -> None:
-        """Checks a login again by the known users. A final one ends only with its user.
+        """Checks a login again. A final login ends only when its user is deleted.
 
-        Args:
-            state: has the login.
-            is_confirmed: whether the known users are the present ones.
+        `is_confirmed` says whether a read index has confirmed that the known users are current.
         """
         login = state.login
         if login is None or state.is_revoked:

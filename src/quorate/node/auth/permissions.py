@@ -12,7 +12,7 @@ from quorate.node.traits import Trait
 
 
 def unknown_subcommand(command: Definition, arguments: Arguments) -> CommandError | None:
-    """Returns the error for a call of a subcommand that should have a rule and does not exist."""
+    """Returns the error for an unknown subcommand, if rules can name the command's subcommands."""
     subcommands = command.subcommands
     if subcommands is None or not subcommands.has_rules or len(arguments) < 2:
         return None
@@ -20,7 +20,7 @@ def unknown_subcommand(command: Definition, arguments: Arguments) -> CommandErro
 
 
 def check_call(user: User, command: Definition, arguments: Arguments, parser: Parser) -> None:
-    """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is wrong."""
+    """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is invalid."""
     error = unknown_subcommand(command, arguments)
     if error is not None:
         raise error
@@ -28,7 +28,7 @@ def check_call(user: User, command: Definition, arguments: Arguments, parser: Pa
 
 
 def check_permission(user: User, command: Definition, arguments: Arguments, parser: Parser) -> None:
-    """Raises `DeniedError` unless a user may make a call, of which any subcommand will do."""
+    """Does what `check_call` does, but does not refuse an unknown subcommand."""
     check = admission_of(command).check
     if check is not None:
         check(user, arguments, parser)

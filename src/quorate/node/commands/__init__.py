@@ -7,10 +7,11 @@ Each module has a `NodeFamily`, and `catalogue` lists them. A command is one def
         context.close()
         return OK
 
-Behind syntax, flags and summary stand the traits (`node.traits`). The function gets a `NodeContext`
+The traits (`node.traits`) follow syntax, flags and summary. The function gets a `NodeContext`
 and the arguments as bytes; if the syntax has optional ones, it takes any number. It returns a
 reply, a request or a wait (`CommandResult`), or raises a `CommandError`.
 
 A command that takes a password also needs a rule in `connections.shown_arguments`, which hides
-passwords from `SLOWLOG` and `MONITOR` even in calls that are wrong.
+passwords from `SLOWLOG` and `MONITOR`. Those rules go by name, because they also have to work
+inside a batch that cannot be parsed.
 """

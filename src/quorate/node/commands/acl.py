@@ -57,8 +57,10 @@ def cat(context: NodeContext, *arguments: bytes) -> Reply:
         name
         for command in context.parser.commands.values()
         if Trait.NO_RULE not in command.traits
-        for name, its in (command.subcommand_rules() or {command.name: command.categories}).items()
-        if category in its
+        for name, categories in (
+            command.subcommand_rules() or {command.name: command.categories}
+        ).items()
+        if category in categories
     ]
 
 
@@ -182,7 +184,7 @@ def _optional(context: NodeContext, arguments: tuple[bytes, ...]) -> bytes | Non
 
 
 def _change(context: NodeContext, change: UserChange) -> Barrier:
-    """Returns the write. It is tried first, so that a password in a wrong rule reaches no log."""
+    """Returns the write. A dry run keeps a password in an invalid rule out of the log."""
     known = context.node.logins.known
     changed, _ = apply_change(known.users, change, partial(check_name, context.parser.table))
     if changed.is_open and known.has_admin_password:
@@ -192,7 +194,7 @@ def _change(context: NodeContext, change: UserChange) -> Barrier:
         )
     if known.users.is_open and not changed.is_open:
         context.state.keep_login()
-    return Barrier(Write(encode_request(change)))  # later requests are checked by the new users
+    return Barrier(Write(encode_request(change)))  # later requests see the new users
 
 
 def _flags(user: User) -> list[bytes]:

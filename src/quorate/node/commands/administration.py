@@ -1,4 +1,4 @@
-"""The orders of an operator. Most are for the leader; see `cluster.orders` for their stamps."""
+"""Commands for operators. Most are for the leader; `cluster.orders` explains their stamps."""
 
 from collections.abc import Sequence
 
@@ -79,7 +79,7 @@ def level(context: NodeContext) -> Reply:
 
 
 def _check_ask(user: User, arguments: Arguments, parser: Parser) -> None:
-    """Checks the relayed command too, because the other member may be behind."""
+    """Checks the relayed command too, because the other member may lag behind."""
     for call in (arguments, arguments[2:]):
         user.check(parser.find(call), call)
 

@@ -17,7 +17,7 @@ _BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
 
 
 def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
-    """A backup has all keys and all users, so it is for users that could allow themselves all."""
+    """A backup has all keys and all users, so it needs the right to grant any permission."""
     for needed in ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"]):
         user.check(parser.table.commands[needed[0]], needed)
 
@@ -46,7 +46,7 @@ def begin(context: NodeContext) -> Barrier:
 
 
 def _begin_after_read(context: NodeContext, _result: Reply) -> Reply:
-    """Checks the permission again, now that this node knows the present users."""
+    """Checks the permission again, now that this node knows the current users."""
     connection, arguments = context.connection, context.arguments
     command = context.parser.find(arguments)
     try:

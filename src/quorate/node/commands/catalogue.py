@@ -46,4 +46,4 @@ COMMAND_TABLE = CommandTable(
     ]
 )
 COMMANDS = COMMAND_TABLE.commands
-"""By name in capitals."""
+"""The definitions of the latest feature level, by name in capitals."""

@@ -1,4 +1,4 @@
-"""`CLIENT`: what a connection sets for itself, and which others this node has."""
+"""`CLIENT`: the settings of a connection, and listing or closing other connections."""
 
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -162,9 +162,9 @@ def unpause(_: NodeContext) -> Reply:
 _CLIENT.define_help(wrong_length="")
 
 
-def _kill(context: NodeContext, is_meant: Callable[[Connection], bool]) -> int:
-    """Ends the connections that are meant, the caller's own after its reply; returns how many."""
-    killed = [each for each in context.gateway.connections.values() if is_meant(each)]
+def _kill(context: NodeContext, matches: Callable[[Connection], bool]) -> int:
+    """Closes the matching connections, the caller's own after its reply; returns how many."""
+    killed = [each for each in context.gateway.connections.values() if matches(each)]
     for connection in killed:
         if connection is context.connection:
             context.close()
@@ -185,13 +185,13 @@ def _has_address(side: int, address: bytes, connection: Connection) -> bool:
     return connection.addresses[side].encode() == address
 
 
-def _type(word: bytes) -> bytes:
-    if word.lower() not in _TYPES:
-        raise CommandError(f"Unknown client type '{printable(word)}'")
-    return word.lower()
+def _type(argument: bytes) -> bytes:
+    if argument.lower() not in _TYPES:
+        raise CommandError(f"Unknown client type '{printable(argument)}'")
+    return argument.lower()
 
 
-def _id(word: bytes) -> int:
-    if not word.isdigit() or len(word) > 19 or not int(word):
+def _id(argument: bytes) -> int:
+    if not argument.isdigit() or len(argument) > 19 or not int(argument):
         raise CommandError("client-id should be greater than 0")
-    return int(word)
+    return int(argument)

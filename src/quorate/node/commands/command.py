@@ -61,7 +61,7 @@ _COMMAND.define_help(wrong_length=UNKNOWN)
 
 @functools.cache
 def _descriptions(table: CommandTable, level: int) -> dict[bytes, bytes]:
-    """Returns the descriptions by name. They are the same in both versions of the protocol."""
+    """Returns the descriptions by name. They are identical in RESP2 and RESP3."""
     return {name: encode_reply(_description(each), 2) for name, each in table.at(level).items()}
 
 

@@ -1,4 +1,4 @@
-"""`CONFIG`: the settings that programs ask a Redis for."""
+"""`CONFIG`: the settings that programs expect of a Redis server."""
 
 import re
 
@@ -40,7 +40,7 @@ _RANGES = {
     "slowlog-log-slower-than": (-1, MAX_INTEGER),
     "slowlog-max-len": (0, MAX_SLOW_LOG_LENGTH),
 }
-"""The settings that a node lets change until it stops, with their least and greatest values."""
+"""The settings of one node, with their minimum and maximum. A change lasts until it stops."""
 _LEVELS = {
     b"maxmemory": Since.MAX_MEMORY,
     b"max-work-ms": Since.WORK_CEILING,
@@ -62,7 +62,7 @@ _POLICY = (b"maxmemory-policy", b"noeviction")
 
 
 def _sets_cluster_setting(arguments: list[bytes], level: int) -> bool:
-    """Whether a call sets one of `_LEVELS`, alone or with the only policy that there is."""
+    """Whether a call sets one of `_LEVELS`, alone or together with `_POLICY`."""
     return _name_and_value(arguments, level) is not None
 
 
@@ -97,7 +97,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
     Trait.AUDITED,
 )
 def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
-    """A setting of the cluster is a write. Those of the meter hold until the node stops."""
+    """Changes a setting of the cluster by a write, and a setting of the node in memory."""
     if not context.is_queued:
         setting = _parse_setting(context.arguments, context.level, context.state.user)
         if setting is not None:
@@ -132,7 +132,7 @@ _CONFIG.define_help(flags="", wrong_length=UNKNOWN)
 
 
 def _settings(context: NodeContext) -> dict[str, str]:
-    """Returns what a Redis would show that behaves like this node."""
+    """Returns the settings with which a Redis server would behave like this node."""
     level, meter, figures = context.level, context.node.meter, context.node.overview.figures
     limits = context.node.limits.at_level(level)
     longest = limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
@@ -173,7 +173,7 @@ def _set(settings: dict[str, str], pairs: list[tuple[bytes, bytes]], meter: Mete
     for name, value in pairs:
         setting = printable(name).lower()
         if setting not in _RANGES:
-            _check(settings, name, value)
+            _check_unchanged(settings, name, value)
             continue
         if setting in numbers:
             raise _set_failed(setting, "duplicate parameter")
@@ -184,8 +184,8 @@ def _set(settings: dict[str, str], pairs: list[tuple[bytes, bytes]], meter: Mete
     slow_log.resize(numbers.get("slowlog-max-len", slow_log.max_length))
 
 
-def _check(settings: dict[str, str], name: bytes, value: bytes) -> None:
-    """Refuses a change."""
+def _check_unchanged(settings: dict[str, str], name: bytes, value: bytes) -> None:
+    """Refuses an unknown setting, and any value other than the current one."""
     shown = printable(name)
     present = settings.get(shown.lower())
     if present is None and shown.lower() in {"max-work-ms", "compare-period-s"}:
@@ -232,7 +232,7 @@ def _parse_setting(arguments: list[bytes], level: int, user: str) -> ChosenSetti
 
 
 def _parse_between(setting: str, value: bytes, least: int, most: int) -> int:
-    """Returns the number that a setting is to get, or raises `CommandError`."""
+    """Returns the new value of a numeric setting, or raises `CommandError`."""
     if not is_integer(value):
         raise _set_failed(setting, "argument couldn't be parsed into an integer")
     if not least <= int(value) <= most:

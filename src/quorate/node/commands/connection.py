@@ -30,7 +30,7 @@ def echo(_: NodeContext, message: bytes) -> Reply:
 
 @CONNECTION.command("SELECT index", "fast", "Chooses a database.", Trait.SELECTS)
 def select(context: NodeContext, index: bytes) -> Reply:
-    """What follows a refused `SELECT` was not meant for the database that was chosen before."""
+    """An unknown database leaves none selected: the next commands are not for the previous one."""
     if not matches_integer(index):
         raise CommandError("value is not an integer or out of range")
     exists = 0 <= int(index) < databases_at(context.level)

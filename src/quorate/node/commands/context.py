@@ -1,4 +1,4 @@
-"""What a node command gets beside its arguments: its connection, the node, and the time."""
+"""What a node command gets besides its arguments: its connection, the node, and the time."""
 
 from collections.abc import Sequence
 
@@ -33,11 +33,11 @@ class NodeParts:
     """The parts of a node that commands use.
 
     Attributes:
-        statistics: since the start of the node.
+        statistics: counters since the start of the node.
         logins: logs clients in, and has the users.
-        view: of the node in this turn, once a command has asked for it.
+        view: the node's state in this turn, once a command has asked for it.
         info_reply: the sections and the text of the last `INFO` in this turn.
-        metrics_reply: of `QUORATE.METRICS` in this turn.
+        metrics_reply: the reply to `QUORATE.METRICS` in this turn.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class NodeParts:
         self.metrics_reply: str | None = None
 
     def begin_turn(self) -> None:
-        """Drops the descriptions of the node. Each takes much longer than other commands."""
+        """Drops the cached descriptions of the node, which are expensive to make."""
         if self.view is not None:
             self.view = self.info_reply = self.metrics_reply = None
 
@@ -72,9 +72,9 @@ class GatewayParts:
     """The parts of the gateway that commands use, and the work that they leave for it.
 
     Attributes:
-        connections: all of them, by id.
-        long_requests: that are being checked, by connection.
-        killed: the ids of connections to end at once.
+        connections: all connections, by id.
+        long_requests: the long requests that are being parsed, by connection id.
+        killed: the ids of connections to close immediately.
         audit: lines for the node's log.
         sleep_us: how long the driver has to sleep.
     """
@@ -104,9 +104,9 @@ class NodeContext:
     Attributes:
         connection: where it came from.
         arguments: its name, in capitals, and its arguments.
-        size: its memory. A command adds what its request keeps besides.
-        now: the present time, in microseconds.
-        is_queued: whether it stood between `MULTI` and `EXEC`. Then it has to answer at once.
+        size: its memory in bytes. A command adds any other memory that its request keeps.
+        now: the current time, in microseconds.
+        is_queued: whether it came between `MULTI` and `EXEC`. If so, it has to return a reply.
     """
 
     __slots__ = ("arguments", "connection", "gateway", "is_queued", "node", "now", "size")
@@ -142,26 +142,26 @@ class NodeContext:
         return self.gateway.parser.level
 
     def view(self) -> NodeView:
-        """Describes the node, once in a turn."""
+        """Returns the node's state, which is collected at most once per turn."""
         view = self.node.view
         if view is None:
             view = self.node.view = self.node.overview.view(len(self.gateway.connections))
         return view
 
     def audit(self, shown: int = MAX_AUDITED_WORDS, rest: Sequence[str] = ()) -> None:
-        """Writes the call to the node's log: its first words, and `rest` in place of secrets."""
-        words = [printable(word) for word in self.arguments[:shown]]
-        self.gateway.audit.append(audit_line(self.connection, [*words, *rest]))
+        """Writes the call to the node's log: `shown` arguments, then `rest` for the secrets."""
+        texts = [printable(argument) for argument in self.arguments[:shown]]
+        self.gateway.audit.append(audit_line(self.connection, [*texts, *rest]))
 
     def close(self) -> None:
-        """Ends the connection after the reply."""
+        """Closes the connection after the reply."""
         self.connection.unread.clear()
         self.connection.closing = True
 
     # ------------------------------------------------------------------ running commands
 
     def run(self, command: NodeCommand) -> CommandResult:
-        """Executes the call, of which the number of arguments was checked.
+        """Executes the call. The caller has checked the number of arguments.
 
         Raises:
             CommandError: the call is wrong or refused.

@@ -1,4 +1,4 @@
-"""`INFO`: the state of a node in the words of Redis, for the tools that watch one."""
+"""`INFO`: the state of a node in Redis's format, for tools that monitor Redis."""
 
 from collections.abc import Set as AbstractSet
 
@@ -11,8 +11,8 @@ from quorate.protocol.status import NodeStatus, SnapshotProgress, Statistics
 INFORMATION = NodeFamily("server", "Information")
 
 REDIS_VERSION = "7.2.0"
-"""The release of Redis that the commands follow. Programs use what that release has."""
-_UNABLE = {"role": "slave", "master_link_status": "down"}
+"""The release of Redis that the commands follow. Programs choose their features by it."""
+_NOT_SERVING = {"role": "slave", "master_link_status": "down"}
 
 
 @INFORMATION.command("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
@@ -23,7 +23,7 @@ def info(context: NodeContext, *sections: bytes) -> Reply:
             context.view(),
             node.statistics,
             uptime_s=(context.now - node.level.started_at) // 1_000_000,
-            memory=node.overview.info.measure_memory(),
+            memory_bytes=node.overview.info.measure_memory(),
             only={section.decode(errors="replace").lower() for section in sections},
         )
         node.info_reply = sections, text
@@ -31,17 +31,14 @@ def info(context: NodeContext, *sections: bytes) -> Reply:
 
 
 def _describe(
-    view: NodeView, statistics: Statistics, *, uptime_s: int, memory: int, only: AbstractSet[str]
+    view: NodeView,
+    statistics: Statistics,
+    *,
+    uptime_s: int,
+    memory_bytes: int,
+    only: AbstractSet[str],
 ) -> str:
-    """Returns the reply.
-
-    Args:
-        view: of the node.
-        statistics: since its start.
-        uptime_s: the time since then, in seconds.
-        memory: that the process has, in bytes.
-        only: the names of the sections that were asked for, in lower case; empty for all.
-    """
+    """Returns the text of the sections in `only` (lower case), or of all if that is empty."""
     status = view.status
     sections: dict[str, dict[str, int | str]] = {
         "Server": {
@@ -56,9 +53,9 @@ def _describe(
         },
         "Clients": {"connected_clients": status.connections, "blocked_clients": 0},
         "Memory": {
-            "used_memory": memory,
-            "used_memory_human": f"{memory / 2**20:.2f}M",
-            "used_memory_rss": memory,
+            "used_memory": memory_bytes,
+            "used_memory_human": f"{memory_bytes / 2**20:.2f}M",
+            "used_memory_rss": memory_bytes,
             "used_memory_dataset": view.data_bytes,
             "total_system_memory": status.memory_bytes,
             "maxmemory": view.max_memory,
@@ -75,7 +72,7 @@ def _describe(
         },
         "Persistence": _persistence(status),
         "Replication": {
-            **(_UNABLE if status.obstacle else {"role": "master"}),
+            **(_NOT_SERVING if status.obstacle else {"role": "master"}),
             "connected_slaves": 0,
             "raft_role": status.role,
             "raft_term": status.term,
@@ -101,7 +98,7 @@ def _describe(
 
 
 def _persistence(status: NodeStatus) -> dict[str, int | str]:
-    """What Redis' monitors look at, by its names, and what only a node of Quorate has to tell."""
+    """Returns the fields that monitors of Redis read, and Quorate's own fields on snapshots."""
     fields: dict[str, int | str] = {
         "loading": int(status.snapshot_is_lost or status.snapshot_restoring is not None),
         "rdb_bgsave_in_progress": int(status.snapshot_taking is not None),

@@ -1,4 +1,4 @@
-"""`AUTH` and `HELLO`: a client says which user it is, and which protocol it speaks."""
+"""`AUTH` and `HELLO`: logging in, and choosing the version of the protocol."""
 
 from quorate.kv.acl.users import DEFAULT_NAME
 from quorate.kv.errors import CommandError, printable
@@ -96,7 +96,7 @@ def _limited(name: bytes, password: bytes) -> Credentials:
 def _parse_hello(
     arguments: Arguments,
 ) -> tuple[RespVersion | None, bytes | None, Credentials | None]:
-    """Returns the protocol, the connection's name and the credentials, as far as they are given."""
+    """Returns the protocol, the connection's name and the credentials, each if it is given."""
     protocol = _protocol_version(arguments[1]) if len(arguments) > 1 else None
     name: bytes | None = None
     credentials: Credentials | None = None

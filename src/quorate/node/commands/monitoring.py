@@ -1,4 +1,4 @@
-"""`MONITOR`, `SLOWLOG` and `LATENCY`: the commands that a node gets, and what takes long."""
+"""`MONITOR`, `SLOWLOG` and `LATENCY`: which commands a node receives, and what is slow."""
 
 from itertools import zip_longest
 
@@ -146,7 +146,7 @@ _LATENCY.define_help(flags="")
 
 
 def _distribution(histogram: Histogram) -> Reply:
-    """Returns the bounds at which the count grows. Longer durations are at twice the last one."""
+    """Returns the bounds at which the count grows. Twice the last bound stands for the overflow."""
     cumulative = histogram.cumulative()
     counts = [0, 0]
     for bound_us, count in (*cumulative, (2 * cumulative[-1][0], histogram.count)):

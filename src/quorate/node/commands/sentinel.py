@@ -1,7 +1,7 @@
-"""`SENTINEL` and `ROLE`: so clients that know Redis Sentinel find a living node by themselves.
+"""`SENTINEL` and `ROLE`, with which clients of Redis Sentinel find a working node by themselves.
 
-Such a client has the addresses of several sentinels, asks one that answers for the master of a
-service, and connects to it. Every node of Quorate takes reads and writes. So each one answers as a
+Such a client has the addresses of several sentinels, asks one of them for the master of a
+service, and connects to it. Every Quorate node accepts reads and writes. So each one answers as a
 sentinel of the service `mymaster`, and names itself as the master. A node that cannot serve names
 the leader, or no master, after which the client asks the next sentinel.
 """
@@ -18,7 +18,7 @@ SENTINELS = NodeFamily("server", "Sentinel")
 _SENTINEL = Subcommands[Reply]("SENTINEL", None)
 
 SERVICE = b"mymaster"
-"""The name that the documentation of Redis uses, and most configurations."""
+"""The name that Redis's documentation and most configurations use."""
 
 
 @SENTINELS.command(
@@ -65,7 +65,7 @@ def sentinels(context: NodeContext, name: bytes) -> Reply:
         raise _no_such_master()
     overview = context.node.overview
     return [
-        _server(address, "sentinel")
+        _instance(address, "sentinel")
         for address in overview.servers[1:]
         if isinstance(address, str) and address != overview.info.client_address
     ]
@@ -96,14 +96,14 @@ def _address(text: str) -> tuple[str, str]:
     return host, str(port)
 
 
-def _server(address: str, flags: str) -> dict[str, Reply]:
+def _instance(address: str, flags: str) -> dict[str, Reply]:
     host, port = _address(address)
     return {"name": address, "ip": host, "port": port, "runid": "", "flags": flags}
 
 
 def _master(address: str, overview: Overview) -> Reply:
     others = len(overview.servers) - 2
-    return _server(address, "master") | {
+    return _instance(address, "master") | {
         "name": SERVICE,
         "num-slaves": "0",
         "num-other-sentinels": str(max(0, others)),

@@ -1,4 +1,4 @@
-"""The time of a node, its snapshots, and what Redis has for replication."""
+"""`TIME`, `WAIT`, the commands on snapshots, and `SWAPDB` at level 1."""
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.syntax import parse_integer
@@ -32,7 +32,7 @@ def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
 
 @SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")
 def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
-    """For a cluster with one database. What follows a refusal was meant for other contents."""
+    """Serves a cluster with one database. As with `SELECT`, a refusal leaves none selected."""
     for index, which in ((first, "first"), (second, "second")):
         if not matches_integer(index):
             raise CommandError(f"invalid {which} DB index")
@@ -67,13 +67,13 @@ def lastsave(context: NodeContext) -> Reply:
     status = context.view().status
     is_up_to_date = status.last_applied <= status.snapshot_index
     age_ms = 0 if is_up_to_date else status.snapshot_age_ms
-    if age_ms is None:  # there is none: Redis answers the time of its start
+    if age_ms is None:  # there is none: Redis then returns the time of its start
         return context.node.overview.info.started_ms // 1000
     return (context.node.level.date_ms(context.now) - age_ms) // 1000
 
 
 def request_snapshot(context: NodeContext) -> Reply:
-    """Requests a snapshot, if there is anything new; returns what becomes of it."""
+    """Requests a snapshot, if there is anything new; returns the status reply."""
     status = context.view().status
     if status.snapshot_is_lost:
         raise CommandError(

@@ -2,12 +2,12 @@
 
 `ONCE` carries one write. `QUORATE.BATCH` carries several commands as one `Submission`, so one entry
 executes them in the order of their numbers. It stops when the session stores too many bytes of
-replies. Whichever copies of a batch reach the log, the executed commands are therefore its first
-ones, and a client with one batch at a time has order.
+replies. So whichever copies of a batch reach the log, the executed commands are a prefix of the
+batch. A client that sends one batch at a time gets its commands executed in order.
 
-A command of a batch that this node refuses keeps its number: the log gets empty bytes in its place.
-If an earlier sending was executed, the session answers `MISMATCH` instead. So an error in the reply
-means that no sending of the command is ever executed.
+If this node refuses a command of a batch, the command keeps its number, and the log gets empty
+bytes in its place. If an earlier copy was executed, the session answers `MISMATCH` instead. So an
+error in the reply means that no copy of the command is ever executed.
 """
 
 from typing import Final
@@ -180,7 +180,7 @@ def _find_batched(call: Arguments, parser: Parser) -> Definition:
 
 
 def _calls_of(arguments: Arguments) -> list[Arguments]:
-    """Splits a batch, in which each command stands behind the number of its words."""
+    """Splits a batch, in which each call is preceded by its length."""
     calls: list[Arguments] = []
     begin = 4
     for _ in range(MAX_BATCH_COMMANDS):

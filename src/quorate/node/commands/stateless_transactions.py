@@ -1,8 +1,8 @@
-"""Transactions of which the client keeps the state, so that it can go on at another node.
+"""Transactions that keep their state in the client, so that it can continue on another node.
 
 A read answers with an index of the log. `QUORATE.EXEC` carries the watched keys with that index,
 and all commands. Its arguments are the number of watched keys; for each of them an index, 1 or 0
-for whether it existed, and the key; then for each command the number of its words, and the words.
+for whether it existed, and the key; then each call, preceded by its length.
 """
 
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ def _check_as(name: bytes, user: User, arguments: Arguments, _: Parser) -> None:
 
 
 def _read_as(name: bytes, context: NodeContext) -> Read:
-    """Returns the read of an internal command, which also stands for the call in permissions."""
+    """Returns the read of an internal command, which also stands in for the call in ACL checks."""
     parser, arguments = context.parser, context.arguments
     parser.check_sizes(parser.find(arguments), arguments)
     return parser.read(INTERNAL.commands[name], arguments, context.state)
@@ -135,7 +135,7 @@ def _watched_in(arguments: Arguments, database: int) -> tuple[list[Watched], int
 def _calls_in(
     parser: Parser, arguments: Arguments, begin: int, database: int | None
 ) -> Iterator[Arguments]:
-    """Yields the checked calls from a position on. Without a database, any may be selected."""
+    """Yields the validated calls from `begin` on. If `database` is None, any `SELECT` passes."""
     count = size = 0
     while begin < len(arguments):
         end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)

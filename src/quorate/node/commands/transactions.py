@@ -99,7 +99,7 @@ def watch(context: NodeContext) -> CommandResult:
     except CommandError:
         transactions.has_lost_watch = True
         raise
-    # What the read finds belongs to the `EXEC` behind it.
+    # The next `EXEC` needs the result of this read.
     return Barrier(transactions.watch(context.parser.database(state), arguments, state.user))
 
 
@@ -110,7 +110,7 @@ def unwatch(context: NodeContext) -> Reply:
 
 
 class _LocalPart:
-    """What the node has to do for a transaction after the log."""
+    """The part of a transaction that the node executes after the log has executed the rest."""
 
     def __init__(self, context: NodeContext, queue: Queue) -> None:
         self._context = context

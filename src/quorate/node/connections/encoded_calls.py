@@ -30,14 +30,14 @@ class EncodedCalls:
     """The calls of a transaction.
 
     Attributes:
-        count: of the calls; read-only.
+        count: the number of calls; read-only.
     """
 
     def __init__(self) -> None:
         self.count = 0
         self._encoded = bytearray()
         self._cost_keys: list[int] = []
-        self._answered: dict[int, list[bytes]] = {}  # keys by database, the first call's first
+        self._answered: dict[int, list[bytes]] = {}  # keys by database, in order of first use
         self._answered_count = 0
         self._answered_bytes = 0
 
@@ -47,17 +47,17 @@ class EncodedCalls:
 
     @property
     def kept_bytes(self) -> int:
-        """About how much memory all this takes."""
+        """About how much memory the calls take."""
         return len(self._encoded) + self._answered_bytes
 
     def add(self, database: int, arguments: list[bytes]) -> None:
-        """Adds a call that was checked."""
+        """Adds a validated call."""
         self.count += 1
         if len(arguments) <= PART_ARGUMENTS:
             _encoder.encode_into((database, arguments), self._encoded, -1)
         else:
             self._encoded += _encoder.encode((database, []))[:-1]
-            _append_words(self._encoded, arguments)
+            _append_arguments(self._encoded, arguments)
         command = TRANSACTED[arguments[0]]
         if len(self._cost_keys) < _MAX_COST_KEYS:
             self._cost_keys += command.cost_keys(arguments)
@@ -78,7 +78,7 @@ class EncodedCalls:
         )
 
     def estimates_in_other_databases(self) -> list[Query]:
-        """Returns what `Write.returned` is for the first database."""
+        """Returns the queries that estimate the replies from all databases except the first."""
         queries = [estimate_of_keys(keys, database) for database, keys in self._answered.items()]
         return [query for query in queries[1:] if query is not None]
 
@@ -86,11 +86,11 @@ class EncodedCalls:
 def encode_long_write(database: int, user: str, arguments: list[bytes]) -> bytes:
     """Encodes a `LoggedCommand` in parts."""
     encoded = bytearray(encode_request(LoggedCommand(database, user, []))[:-1])
-    _append_words(encoded, arguments)
+    _append_arguments(encoded, arguments)
     return bytes(encoded)
 
 
-def _append_words(encoded: bytearray, arguments: list[bytes]) -> None:
+def _append_arguments(encoded: bytearray, arguments: list[bytes]) -> None:
     encoded.extend(_array_header(len(arguments)))
     for part in in_parts(arguments, PART_ARGUMENTS):
         header = _array_header(len(part))

@@ -1,4 +1,4 @@
-"""Guesses the size of a reply before it exists, by the `Returns` of its command.
+"""Estimates the size of a reply before it exists, from the `Returns` of its command.
 
 The reply to a write exists as soon as the write is executed, unlike that of a read. So it counts as
 memory from the beginning, and a pipeline of writes with long replies waits for its first ones.
@@ -29,12 +29,12 @@ def estimate_of_write(command: Command, arguments: list[bytes], database: int) -
 
 
 def estimate_of_keys(keys: list[bytes], database: int) -> Query | None:
-    """Returns a query for about how many bytes commands answer with that read these keys."""
+    """Returns a query that estimates the size of the replies to commands that read these keys."""
     return Query(INTERNAL.commands[b"REPLIES"], [b"REPLIES", *keys], database) if keys else None
 
 
 def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
-    """Returns the keys of which a call may answer with long values or many members."""
+    """Returns the keys from which a call may return long values or many members."""
     if command.returns is Returns.ELEMENT or command.returns is Returns.MEMBERS:
         return [arguments[1]]
     if command.is_write:
@@ -46,7 +46,7 @@ def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
 
 
 def estimated_bytes(estimate: Query, replica: Replica[Query, Reply]) -> int:
-    """Runs such a query. While the state is busy the length is not known, and counts as 0."""
+    """Runs the query of an estimate. While the state is busy, the size counts as 0."""
     if replica.jobs.is_busy:
         return 0
     length = replica.query(estimate)

@@ -1,4 +1,4 @@
-"""Transactions of a connection: what stands between `MULTI` and `EXEC`, and the keys of `WATCH`.
+"""A connection's transaction: the commands between `MULTI` and `EXEC`, and the watched keys.
 
 A transaction waits here until `EXEC`, and then goes into the log as one write. A cluster of level 1
 has no transactions and refuses each as a whole. Programs send a whole transaction at once and read
@@ -29,7 +29,7 @@ NOT_SUPPORTED = "transactions are not supported"
 ABORTED = "Transaction discarded because of previous errors"
 
 MANY_READ_ARGUMENTS = 1_000
-"""A read with more words may take long."""
+"""A read with more arguments may take long."""
 
 
 class Queue:
@@ -41,8 +41,8 @@ class Queue:
         size: memory of the commands while they are executed.
         local_bytes: the part of `size` that belongs to `local_calls`.
         failure: why `EXEC` will refuse the transaction; empty if it will not.
-        local_calls: position, database and words of the commands that this node executes alone.
-        uses_users: whether one of those logs in or shows users.
+        local_calls: position, database and arguments of the commands that this node executes alone.
+        uses_users: whether one of the `local_calls` logs in or shows users.
         selected: the database of the last `SELECT`; None if there was no change of database.
     """
 
@@ -58,11 +58,11 @@ class Queue:
 
     @property
     def has_local_part(self) -> bool:
-        """Whether this node has something to do after the log (`commands.transactions`)."""
+        """Whether this node executes a part of the transaction itself (`commands.transactions`)."""
         return bool(self.local_calls) or self.selected is not None
 
     def database_or(self, database: int | None) -> int | None:
-        """Returns the database of the next command, given that of the connection."""
+        """Returns the database of the next command, given the connection's database."""
         return database if self.selected is None else self.selected
 
     def check_supported(self) -> None:
@@ -77,8 +77,8 @@ class TransactionState:
 
     Attributes:
         queue: the open transaction, if any.
-        watched: by database and key.
-        size: memory of all this while it is executed.
+        watched: the watched keys, by database and key.
+        size: memory of the queue and the watched keys while the transaction is executed.
         has_lost_watch: whether a `WATCH` had no answer, so that `EXEC` must not execute anything.
     """
 
@@ -95,7 +95,7 @@ class TransactionState:
 
     @property
     def kept_bytes(self) -> int:
-        """How much memory all this takes until `EXEC`."""
+        """How much memory the queue and the watched keys take until `EXEC`."""
         queue = self.queue
         if queue is None:
             return self.size
@@ -104,7 +104,7 @@ class TransactionState:
     # ------------------------------------------------------------------ requests
 
     def watch(self, database: int, arguments: list[bytes], user: str) -> Read:
-        """Returns the read by which `WATCH` learns how its keys are."""
+        """Returns the read by which `WATCH` learns the state of its keys."""
         had_lost_watch, self.has_lost_watch = self.has_lost_watch, True
 
         def note(found: Sequence[tuple[int, bool]] | ErrorReply) -> Reply:
@@ -126,14 +126,7 @@ class TransactionState:
     def add(
         self, database: int | None, command: Definition, arguments: list[bytes], size: int
     ) -> None:
-        """Adds a command that was checked to the open transaction.
-
-        Args:
-            database: of the connection.
-            command: the command.
-            arguments: its name and arguments.
-            size: of the command in memory.
-        """
+        """Queues a validated call of `size` bytes. `database` is the connection's database."""
         queue = self.queue
         assert queue is not None
         database = queue.database_or(database)
@@ -149,7 +142,7 @@ class TransactionState:
         self.size += size
 
     def abort(self) -> None:
-        """Lets `EXEC` refuse the open transaction, because one of its commands was refused."""
+        """Makes `EXEC` refuse the open transaction, because one of its commands was refused."""
         assert self.queue is not None
         self.size -= self.queue.size
         self.queue = Queue(is_supported=True, failure=f"{ABORTED}.")

@@ -1,1 +1,1 @@
-"""From the arguments of a call to its definition and its request. Parsing changes nothing."""
+"""Finds the definition of a call and makes its request. Parsing changes no state."""

@@ -22,8 +22,8 @@ class Barrier:
     """A request whose reply the later requests of its connection wait for.
 
     Attributes:
-        request: is begun as any other.
-        finish: gets the slot and the present time before the reply is sent, and may replace it.
+        request: is begun like any other request.
+        finish: gets the slot and the time before the reply is sent, and may replace the reply.
     """
 
     def __init__(
@@ -44,12 +44,12 @@ class Admission(NamedTuple):
     """What the `Authorizer` has to learn from the arguments of a call.
 
     Attributes:
-        check: raises `DeniedError` unless a user may make the call. It replaces the rules on the
+        check: raises `DeniedError` unless a user may make the call. It replaces the check of the
             command's own name.
         parts: returns the calls inside it that its function checks and refuses one by one.
-        credentials: returns those with which the call logs in, if any.
+        credentials: returns the name and password with which the call logs in, if any.
         is_write: whether the call is a write at a feature level, although no flag says so.
-        rule_error: refuses any rule that names the command.
+        rule_error: if not empty, the error for any ACL rule that names the command.
     """
 
     check: Callable[[User, Arguments, Parser], None] | None = None
@@ -67,7 +67,7 @@ class NodeCommand(Definition):
 
     Attributes:
         run: executes it.
-        is_raw: whether `run` gets only the context, which saves copies of very many arguments.
+        is_raw: whether `run` gets only the context, which avoids copying very many arguments.
         admission: how its calls are checked.
     """
 
@@ -105,12 +105,12 @@ class NodeFamily:
     """The node commands of one module.
 
     Args:
-        group: as Redis names it.
-        title: of their section in the manual.
-        traits: that all of them have.
+        group: the name of their group in Redis.
+        title: the heading of their section in the manual.
+        traits: the traits that all of them have.
 
     Attributes:
-        commands: by name, in capitals.
+        commands: the definitions, by name in capitals.
     """
 
     def __init__(self, group: str, title: str, *traits: Trait) -> None:

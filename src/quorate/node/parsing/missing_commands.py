@@ -1,6 +1,6 @@
 """The commands of Redis 7.2 that Quorate does not have; docs/reference/differences.md says why.
 
-Rules may name them, so that users can be copied from a Redis.
+ACL rules may name them, so that users can be copied from a Redis server.
 """
 
 _COMMANDS = """
@@ -21,4 +21,4 @@ MISSING_SUBCOMMANDS = frozenset(_SUBCOMMANDS.split())
 BLOCKING_COMMANDS = frozenset(
     name.upper().encode() for name in MISSING_COMMANDS if name.startswith(("bl", "br", "bz"))
 )
-"""Without its first letter, each is a command that does not wait."""
+"""Without its first letter, each is a command that does not block."""

@@ -34,9 +34,9 @@ class Parser:
 
     Attributes:
         table: the commands of all levels.
-        limits: of this node; read-only.
-        level: of the cluster; read-only.
-        commands: those of that level, by name in capitals; read-only.
+        limits: the node's limits; read-only.
+        level: the cluster's feature level; read-only.
+        commands: the commands of that level, by name in capitals; read-only.
         large_limits: what clients may send beyond the limits of level 1; read-only.
     """
 
@@ -77,7 +77,7 @@ class Parser:
     # ------------------------------------------------------------------ definitions
 
     def find(self, arguments: Arguments) -> Definition:
-        """Returns the command that a call names, and writes its name in capitals.
+        """Returns the command that a call names, and converts the name to capitals in place.
 
         Raises:
             CommandError: the cluster has no such command, or the request was too large.
@@ -115,13 +115,7 @@ class Parser:
     def parse(
         self, command: Command, arguments: Arguments, state: ConnectionState, size: int
     ) -> Read | Write:
-        """Returns the request for a command on the data.
-
-        Args:
-            command: the command.
-            arguments: its name and arguments.
-            state: of the connection.
-            size: no argument is longer.
+        """Returns the request for a command on the data. No argument is longer than `size`.
 
         Raises:
             CommandError: the call is wrong.
@@ -153,7 +147,7 @@ class Parser:
         return Write(encoded, returned, command.cost_keys(arguments))
 
     def read(self, command: Command, arguments: Arguments, state: ConnectionState) -> Read:
-        """Returns the read for a call that was checked."""
+        """Returns the read for a call that has been validated."""
         query = Query(command, arguments, self.database(state), self._max_reply_bytes, state.user)
         return Read(query, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
 
@@ -168,16 +162,16 @@ class Parser:
             return
         limits = self.limits
         if command.syntax.keys[1] < 0 and longest <= self._max_value_bytes:
-            # All keys stand in a row, and there may be very many.
+            # The keys have fixed positions, and there may be very many.
             if longest_argument(command.syntax.keys_of(arguments)) > limits.max_key_bytes:
                 raise self._long_key
             return
         keys = {id(key) for key, _ in command.used_keys(arguments)}
-        for word in _long_words(arguments, self._shortest_limit):
-            if id(word) in keys:
-                if len(word) > limits.max_key_bytes:
+        for argument in _long_arguments(arguments, self._shortest_limit):
+            if id(argument) in keys:
+                if len(argument) > limits.max_key_bytes:
                     raise self._long_key
-            elif len(word) > self._max_value_bytes:
+            elif len(argument) > self._max_value_bytes:
                 raise CommandError(
                     f"string exceeds maximum allowed size ({self._max_value_bytes} bytes)"
                 )
@@ -189,7 +183,7 @@ class Parser:
 
 
 def parse_number(argument: bytes, what: str, *, least: int, most: int = MAX_INTEGER) -> int:
-    """Returns a number of one of Quorate's own commands; the error calls it `what`."""
+    """Parses a number in one of Quorate's own commands; the error calls it `what`."""
     text = argument[:20]
     if not text.isdigit() or not least <= int(text) <= most or len(argument) > 19:
         raise CommandError(f"{what} is not a whole number from {least} to {most}")
@@ -205,6 +199,6 @@ def _beginning(arguments: Arguments) -> str:
     return shown
 
 
-def _long_words(arguments: Arguments, limit: int) -> Iterator[bytes]:
+def _long_arguments(arguments: Arguments, limit: int) -> Iterator[bytes]:
     for part in in_parts(arguments, PART_ARGUMENTS):
-        yield from [word for word in part if len(word) > limit]
+        yield from [argument for argument in part if len(argument) > limit]

@@ -6,10 +6,10 @@ from quorate.kv.table.definition import Definition
 
 
 class CommandTable:
-    """All definitions. Of two with one name, the later level replaces the earlier one.
+    """All definitions. If two have the same name, the one of the later level wins.
 
     Attributes:
-        commands: the latest definitions, in the order of their names, which are in capitals.
+        commands: the latest definitions, by name in capitals, sorted.
     """
 
     def __init__(self, definitions: Iterable[Definition]) -> None:

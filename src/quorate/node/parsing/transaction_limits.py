@@ -26,7 +26,7 @@ def check_queued(
     if arguments[0] not in TRANSACTED:
         _check_local(parser, command, arguments, len(queue.local_calls))
     elif command.traits and Trait.SELECTS in command.traits:
-        # Redis would go on in the database before, for which the next commands were not meant.
+        # Redis would continue in the previous database, which the next commands are not for.
         if not 0 <= parse_integer(arguments[1]) < databases_at(parser.level):
             raise CommandError("DB index is out of range")
     elif queue.selected is None:
