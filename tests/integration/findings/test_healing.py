@@ -127,7 +127,7 @@ def test_recover_warns_and_makes_a_cluster_that_serves(machines):
 
 _PROGRAM = """
 import sys, quorate
-from quorate.client.clerk.blocking import Clerk
+from quorate import Clerk
 servers = sys.argv[1:]
 with Clerk(servers) as clerk:
     clerk.append("k", "c")
