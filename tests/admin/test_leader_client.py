@@ -10,11 +10,11 @@ from tests.support.event_loops import stepped
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.orders import Order, carry_out
+from quorate.admin.orders import LeaderOrder, carry_out
 
 EXPLAIN = ("explain",)
 LIST = ("member", "list")
-NEVER_DONE = Order(("REMOVE", 2), lambda _status: False)
+NEVER_DONE = LeaderOrder(("REMOVE", 2), lambda _status: False)
 
 
 def let_lead(servers, leader):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import common_cluster, only_cluster
-from quorate.admin.orders import Order, Receipt, may_take_effect
+from quorate.admin.orders import LeaderOrder, Receipt, may_take_effect
 from quorate.admin.survey import ask_each, check_admitted, statuses_in
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.ask import (
@@ -202,21 +202,21 @@ class LeaderClient:
 
     # ------------------------------------------------------------------ as an `OrderChannel`
 
-    async def observe(self, order: Order, earlier: set[Receipt]) -> NodeStatus:
+    async def observe(self, order: LeaderOrder, earlier: set[Receipt]) -> NodeStatus:
         """Waits until there is a leader, and returns its status."""
         complaint = self._unconfirmed(order) if may_take_effect(earlier) else ""
         return await self.status(complaint=complaint)
 
-    async def pause_order(self, order: Order) -> None:
+    async def pause_order(self, order: LeaderOrder) -> None:
         """Waits briefly before the next attempt, or raises `CommandFailure` if the time is up."""
         await self.pause(self._unconfirmed(order), ExitStatus.OUTCOME_UNKNOWN)
 
-    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
         """Sends an order to the leader, and raises `CommandFailure` if it is refused for good."""
         return await self._send(order, earlier, order_conditions(seen, order.member))
 
     async def _send(
-        self, order: Order, earlier: set[Receipt], conditions: Sequence[str]
+        self, order: LeaderOrder, earlier: set[Receipt], conditions: Sequence[str]
     ) -> Receipt:
         assert self._leader is not None, "its status was asked for before"
         server, member = self._leader
@@ -251,7 +251,7 @@ class LeaderClient:
             )
         raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
 
-    def _unconfirmed(self, order: Order) -> str:
+    def _unconfirmed(self, order: LeaderOrder) -> str:
         return (
             f"the change `{' '.join(map(str, order.arguments))}` was not confirmed within "
             f"{self._timeout_s:g} s, but may still take effect: check with `{order.check_with}`"

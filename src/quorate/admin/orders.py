@@ -20,7 +20,7 @@ Watch = Callable[[NodeStatus], None]
 """Is called with each status while an order is under way."""
 
 
-class Order(msgspec.Struct, frozen=True):
+class LeaderOrder(msgspec.Struct, frozen=True):
     """A command for the leader, and how to recognize its effect.
 
     Attributes:
@@ -53,13 +53,13 @@ class OrderChannel(Protocol):
     `earlier` has the receipts of the copies that were sent so far.
     """
 
-    async def observe(self, order: Order, earlier: set[Receipt], /) -> NodeStatus:
+    async def observe(self, order: LeaderOrder, earlier: set[Receipt], /) -> NodeStatus:
         """Returns a status that would show the effect."""
 
-    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus, /) -> Receipt:
+    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus, /) -> Receipt:
         """Sends one copy, which was decided on the status `seen`."""
 
-    async def pause_order(self, order: Order, /) -> None:
+    async def pause_order(self, order: LeaderOrder, /) -> None:
         """Waits before the next attempt."""
 
 
@@ -68,7 +68,9 @@ def may_take_effect(earlier: set[Receipt]) -> bool:
     return bool(earlier - {Receipt.DECLINED})
 
 
-async def carry_out(order: Order, channel: OrderChannel, watch: Watch | None = None) -> NodeStatus:
+async def carry_out(
+    order: LeaderOrder, channel: OrderChannel, watch: Watch | None = None
+) -> NodeStatus:
     """Repeats an order until it has taken effect; returns the first status that shows the effect.
 
     Raises:
@@ -107,17 +109,17 @@ def member_of(status: NodeStatus, node: int) -> MemberStatus | None:
 # --------------------------------------------------------------------- the orders
 
 
-def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> Order:
+def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> LeaderOrder:
     """Makes a node a member: a learner, or a voter as soon as it has caught up."""
     needs_vote = waits_for_vote and not learner
     arguments = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
-    return Order(
+    return LeaderOrder(
         (*arguments, "LEARNER") if learner else arguments,
         _shows(new.id, lambda m: m.data_id == new.data_id and (m.votes or not needs_vote)),
     )
 
 
-def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> Order:
+def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> LeaderOrder:
     """Removes a member, but no later one with its number.
 
     Args:
@@ -135,35 +137,35 @@ def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "")
             is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
         return is_gone and status.configuration_is_committed
 
-    return Order(("REMOVE", member.id, *(("FORCE",) if force else ())), is_done, member)
+    return LeaderOrder(("REMOVE", member.id, *(("FORCE",) if force else ())), is_done, member)
 
 
-def promotion(before: NodeStatus, node: int) -> Order:
+def promotion(before: NodeStatus, node: int) -> LeaderOrder:
     """Makes a learner a voter as soon as it has caught up."""
-    return Order(("PROMOTE", node), _shows(node, lambda m: m.votes), member_of(before, node))
+    return LeaderOrder(("PROMOTE", node), _shows(node, lambda m: m.votes), member_of(before, node))
 
 
-def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> Order:
+def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> LeaderOrder:
     """Gives a member new addresses."""
     is_done = _shows(node, lambda m: (m.client_address, m.peer_address) == (client, peer))
-    return Order(("ADDRESS", node, peer, client), is_done, member_of(before, node))
+    return LeaderOrder(("ADDRESS", node, peer, client), is_done, member_of(before, node))
 
 
-def transfer_to(node: int) -> Order:
+def transfer_to(node: int) -> LeaderOrder:
     """Makes a voter the leader."""
-    return Order(("TRANSFER", node), lambda status: status.leader == node)
+    return LeaderOrder(("TRANSFER", node), lambda status: status.leader == node)
 
 
-def transfer_from(leader: int) -> Order:
+def transfer_from(leader: int) -> LeaderOrder:
     """Lets the leader choose its successor."""
-    return Order(("TRANSFER",), lambda status: status.leader not in {None, leader})
+    return LeaderOrder(("TRANSFER",), lambda status: status.leader not in {None, leader})
 
 
 def _has_latest_level(status: NodeStatus) -> bool:
     return all(status.level >= (member.latest_level or 1) for member in status.members)
 
 
-LEVEL_RAISE = Order(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
+LEVEL_RAISE = LeaderOrder(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
 """Raises the feature level to the latest one that all members know."""
 
 

@@ -6,7 +6,7 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.orders import Order, carry_out
+from quorate.admin.orders import LeaderOrder, carry_out
 from quorate.archive.names import format_date
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Seconds
@@ -84,7 +84,7 @@ async def _run(
         )
     click.echo(f"{option} {effects[option]}")
     arguments = (option.removeprefix("--").upper(), by_ms)
-    order = Order(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
+    order = LeaderOrder(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
     status = await carry_out(order, leader)
     click.echo(f"corrected: the cluster's date is {format_date(status.date_ms or 0)}")
 

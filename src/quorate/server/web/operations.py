@@ -9,7 +9,7 @@ import msgspec
 from quorate.admin.errors import CommandFailure
 from quorate.admin.new_member import why_not_addable
 from quorate.admin.orders import (
-    Order,
+    LeaderOrder,
     Receipt,
     addition,
     carry_out,
@@ -113,7 +113,7 @@ async def _check_may_order(call: ApiCall, subcommand: str) -> None:
         checked(reply)
 
 
-async def _carry_out(call: ApiCall, order: Order) -> None:
+async def _carry_out(call: ApiCall, order: LeaderOrder) -> None:
     try:
         await carry_out(order, _OwnNodeChannel(call))
     except CommandFailure as error:
@@ -133,10 +133,10 @@ class _OwnNodeChannel:
         self._repeat_at = self._now()
         self._complaint = "there is no leader"
 
-    async def observe(self, _order: Order, _earlier: set[Receipt]) -> NodeStatus:
+    async def observe(self, _order: LeaderOrder, _earlier: set[Receipt]) -> NodeStatus:
         return self._call.node.status()
 
-    async def send(self, order: Order, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
         if seen.leader is None or self._now() < self._repeat_at:
             return Receipt.DECLINED
         reply = await self._ask_leader(order, seen)
@@ -150,7 +150,7 @@ class _OwnNodeChannel:
         self._complaint = reply.text
         return Receipt.DECLINED
 
-    async def pause_order(self, _order: Order) -> None:
+    async def pause_order(self, _order: LeaderOrder) -> None:
         await asyncio.sleep(_POLL_S)
         if self._now() >= self._deadline:
             raise HttpError(
@@ -159,7 +159,7 @@ class _OwnNodeChannel:
                 "It may still take effect: look at the members",
             )
 
-    async def _ask_leader(self, order: Order, own: NodeStatus) -> object:
+    async def _ask_leader(self, order: LeaderOrder, own: NodeStatus) -> object:
         """Sends an order with the stamp of the leader that this node knows; returns the reply."""
         assert own.leader is not None
         client, leader = self._call.client, own
