@@ -130,7 +130,7 @@ def test_request_during_snapshot():
     assert not taker.is_due(0, 0)
     take_all(taker)
     assert taker.is_due(0, 0)
-    taker.satisfied()
+    taker.cancel_request()
     assert not taker.is_due(0, 0)
 
 

@@ -319,7 +319,7 @@ class Node:
                 can_submit=submits and self._has_leader and replica.has_room,
                 refusal=self._refusal(),
                 finishes_begun=self._serving.was_removed and self._finishes_begun,
-                is_hopeless=self._is_hopeless(now),
+                is_hopeless=self._check_hopeless(now),
             )
             if not (has_reads or replica.has_proposals or replica.has_outcomes):
                 break
@@ -380,7 +380,7 @@ class Node:
         """Whether a removed node can still answer the commands that it has forwarded."""
         return self.raft.leader is not None and self._serving.quarantine is None
 
-    def _is_hopeless(self, now: int) -> bool:
+    def _check_hopeless(self, now: int) -> bool:
         """Whether this node is shutting down and has had no leader for an election timeout."""
         if not self._is_leaving or self._has_leader:
             self._hopeless_at = None

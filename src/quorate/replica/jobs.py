@@ -38,7 +38,7 @@ class Jobs:
     def begin_turn(self, now: int) -> None:
         """Begins a slice, and resumes the paused job."""
         self._slicer.begin_slice()
-        self._entries_wait = self._reads_wait = now < self._taker.has_priority_until
+        self._entries_wait = self._reads_wait = now < self._taker.priority_until
         if not self.is_busy:
             return
         self.is_busy = False  # the job itself may use the state
@@ -46,7 +46,7 @@ class Jobs:
         self.is_busy, self.paused_at = self._slicer.is_paused, now
         if not self.is_busy:
             self._entries_wait, self._reads_wait = True, self._is_read
-            self._taker.held_up(now - self.began_at, now)
+            self._taker.record_delay(now - self.began_at, now)
 
     @property
     def may_apply(self) -> bool:

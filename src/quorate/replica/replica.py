@@ -501,8 +501,10 @@ class Replica(Generic[QueryT, ResultT]):
         if not may_be_due or self.digester.is_walking:
             return None
         applied = self.state.last_applied
-        is_news = applied > self._raft.snapshot.index and self._raft.knows_members_at(applied)
-        if is_news or is_damaged:
+        has_new_entries = applied > self._raft.snapshot.index and self._raft.knows_members_at(
+            applied
+        )
+        if has_new_entries or is_damaged:
             if is_damaged:
                 self.taker.replace_damaged(now)
             # Until the disk has removed what the last snapshot covers, its size triggers nothing.
@@ -511,5 +513,5 @@ class Replica(Generic[QueryT, ResultT]):
             if self.taker.is_due(size, now, brings_up_a_follower=brings_up):
                 self.taker.begin(self._raft.snapshot_metadata(applied), self.state.snapshot())
         else:
-            self.taker.satisfied()
+            self.taker.cancel_request()
         return self.taker.take_part(now)

@@ -13,7 +13,7 @@ from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.storage.snapshots import SnapshotPart
 
-MAX_HELD_UP_US = 10_000_000
+MAX_DELAY_US = 10_000_000
 """Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
 _HURRY_FACTOR = 8
 """Parts are this many times larger while the log grows too fast."""
@@ -24,7 +24,7 @@ class SnapshotTaker:
 
     Attributes:
         has_failed: whether the last attempt ran out of disk space; read-only.
-        has_priority_until: no long job should start before this time; read-only.
+        priority_until: no long job should start before this time; read-only.
         completed: how many snapshots were taken; read-only.
     """
 
@@ -33,11 +33,11 @@ class SnapshotTaker:
         self._is_wanted = False
         self._applied_bytes = 0
         self._applied_steps = 0
-        self._held_up_us = 0
-        self.has_priority_until = 0
+        self._delay_us = 0
+        self.priority_until = 0
         self._walk: SnapshotWalk | None = None
-        self._gives_way = False
-        self._part_is_out = False
+        self._yields_to_digest = False
+        self._is_part_pending = False
         self._not_before = 0
         self._replaced_until = 0
         self.completed = 0
@@ -53,12 +53,12 @@ class SnapshotTaker:
         if self._applied_steps > settings.max_work_steps and settings.max_raft_state != NEVER:
             self._is_wanted = True
 
-    def held_up(self, duration_us: int, now: int) -> None:
+    def record_delay(self, duration_us: int, now: int) -> None:
         """Records how long a command ran, during which no part could be taken."""
-        if self._walk is not None or self._gives_way:
-            self._held_up_us += duration_us
-            if self._held_up_us > MAX_HELD_UP_US:
-                self.has_priority_until = now + duration_us // 4
+        if self._walk is not None or self._yields_to_digest:
+            self._delay_us += duration_us
+            if self._delay_us > MAX_DELAY_US:
+                self.priority_until = now + duration_us // 4
 
     def want(self) -> None:
         """Requests a snapshot. If one is being taken, another one follows it."""
@@ -80,7 +80,7 @@ class SnapshotTaker:
             self._is_wanted = True
             self._replaced_until = now + self._settings.retry_us
 
-    def satisfied(self) -> None:
+    def cancel_request(self) -> None:
         """Drops a request, because nothing was applied since the last snapshot."""
         self._is_wanted = False
 
@@ -103,7 +103,7 @@ class SnapshotTaker:
             now: monotonic time in microseconds.
             brings_up_a_follower: see `Raft.brings_up_a_follower`.
         """
-        if self._walk is not None or self._part_is_out or now < self._not_before:
+        if self._walk is not None or self._is_part_pending or now < self._not_before:
             return False
         if self._is_wanted:
             return True
@@ -123,27 +123,27 @@ class SnapshotTaker:
             sections: the sections of the current state.
         """
         self._is_wanted = False
-        self._applied_bytes = self._applied_steps = self._held_up_us = 0
+        self._applied_bytes = self._applied_steps = self._delay_us = 0
         self._walk = SnapshotWalk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
         self._walk = None
-        self._applied_bytes = self._applied_steps = self.has_priority_until = 0
+        self._applied_bytes = self._applied_steps = self.priority_until = 0
         self.has_failed = False
 
-    def give_way(self) -> None:
-        """Lets a digest walk the state until `go_on`, with a snapshot's share of the time.
+    def yield_to_digest(self) -> None:
+        """Lets a digest walk the state until `digest_ended`, with a snapshot's share of the time.
 
         A snapshot that is under way is dropped, and begins again afterwards.
         """
-        self._gives_way, self._held_up_us = True, 0
+        self._yields_to_digest, self._delay_us = True, 0
         if self._walk is not None and not self._walk.is_whole:
             self._walk, self._is_wanted = None, True
 
-    def go_on(self) -> None:
+    def digest_ended(self) -> None:
         """Allows snapshots again after the digest has ended."""
-        self._gives_way, self.has_priority_until = False, 0
+        self._yields_to_digest, self.priority_until = False, 0
 
     # ------------------------------------------------------------------ how fast
 
@@ -168,7 +168,7 @@ class SnapshotTaker:
     def take_part(self, now: int) -> SnapshotPart | None:
         """Returns the next part if it is time for it; then call `written` or `failed`."""
         walk = self._walk
-        if walk is None or self._part_is_out or now < self._not_before:
+        if walk is None or self._is_part_pending or now < self._not_before:
             return None
         sections: list[bytes] = []
         size = 0
@@ -191,7 +191,7 @@ class SnapshotTaker:
         )
         walk.bytes_taken += size
         walk.is_whole = is_last
-        self._part_is_out = True
+        self._is_part_pending = True
         return part
 
     def _next_section(self, walk: SnapshotWalk) -> bytes | None:
@@ -207,18 +207,18 @@ class SnapshotTaker:
 
     def written(self, now: int) -> None:
         """Records that a part has been written. After the last part the snapshot is durable."""
-        self._part_is_out = False
+        self._is_part_pending = False
         if self._walk is not None and self._walk.is_whole:
             self._walk = None
             self.completed += 1
-            self.has_priority_until = 0
+            self.priority_until = 0
             self.has_failed = False
         pauses = self._walk is not None and not self.is_behind
         self._not_before = now + (self._settings.pause_us if pauses else 0)
 
     def failed(self, now: int) -> None:
         """Records that the disk was full. Keeps the old snapshot, and schedules a retry."""
-        self._part_is_out = False
+        self._is_part_pending = False
         self._walk = None
         self._is_wanted = True
         self.has_failed = True
@@ -226,6 +226,6 @@ class SnapshotTaker:
 
     def deadline(self) -> int | None:
         """Returns when to call `take_part` or `is_due` next; None if only a larger log matters."""
-        if self._part_is_out or (self._walk is None and not self._is_wanted):
+        if self._is_part_pending or (self._walk is None and not self._is_wanted):
             return None
         return self._not_before

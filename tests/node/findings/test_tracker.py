@@ -5,7 +5,7 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import RESTART_S
-from quorate.node.findings.tracker import CALM_US, MAX_ENDS, FindingTracker
+from quorate.node.findings.tracker import MAX_ENDS, QUIET_US, FindingTracker
 
 
 def leader_status(nodes=1):
@@ -41,7 +41,7 @@ def test_a_finding_that_flaps_ends_in_the_log_only_after_a_calm_time():
         assert not tracker.update(right, (second + 1) * SECOND)
     changes = [change.has_ended for change in tracker.take_changes()]
     assert changes == [False, True] * MAX_ENDS + [False]
-    tracker.update(right, 3600 * SECOND + CALM_US)
+    tracker.update(right, 3600 * SECOND + QUIET_US)
     assert [change.has_ended for change in tracker.take_changes()] == [True]
 
 

@@ -7,7 +7,7 @@ member it replaced. That removed the new member.
 import pytest
 from tests.node.members.test_members import ADD_FOUR, SECOND, ask, members
 
-from quorate.node.cluster.orders import STAMP_LIFE_US, order_conditions
+from quorate.node.cluster.orders import STAMP_TTL_US, order_conditions
 
 MEMBER = "QUORATE.MEMBER"
 ORDERS = [
@@ -52,7 +52,7 @@ def lead_a_later_term(cluster):
 
 
 def wait(cluster):
-    cluster.run(STAMP_LIFE_US + SECOND)
+    cluster.run(STAMP_TTL_US + SECOND)
 
 
 @pytest.mark.parametrize("meanwhile", [replace_learner, lead_a_later_term, wait])

@@ -54,7 +54,7 @@ from quorate.replica.replica import Replica
 from quorate.storage.identity import Identity
 from quorate.wire.peer_hello import Hello
 
-ANSWER_LASTS_US = 5_000_000
+ANSWER_TTL_US = 5_000_000
 """How long a member without a link still counts as answering. Reconnecting takes less time."""
 
 
@@ -112,7 +112,7 @@ class Founding:
 
     # ------------------------------------------------------------------ events
 
-    def greeted(self, hello: Hello, now: int) -> None:
+    def hello_received(self, hello: Hello, now: int) -> None:
         """Records the hello of another node with this cluster id, even if it was refused."""
         node = hello.sender
         if self.has_data:
@@ -202,7 +202,7 @@ class Founding:
         return {
             node: hello
             for node, hello in self._hellos.items()
-            if now - self._answered_at[node] < ANSWER_LASTS_US
+            if now - self._answered_at[node] < ANSWER_TTL_US
         }
 
     def _is_viable(self, origin: Origin, answers: dict[NodeId, Hello]) -> bool:

@@ -136,7 +136,11 @@ class ClusterLevel:
             return
         self.is_latest = self.present == self.levels.highest
         raft = self._raft
-        if raft.is_leader and not self._was_written_to and self._coming < self._aim(self.levels):
+        if (
+            raft.is_leader
+            and not self._was_written_to
+            and self._coming < self._target_level(self.levels)
+        ):
             self._raise_if_unused(now)
         first_new = max(self._last_seen, raft.log_start.index) + 1
         self._note_changes(map(raft.entry_at, range(first_new, raft.last_index + 1)))
@@ -147,14 +151,14 @@ class ClusterLevel:
             if entry.kind is EntryKind.LEVEL:
                 self._last_change = (entry.index, decode_level(entry.data).level)
 
-    def _aim(self, levels: Levels) -> int:
+    def _target_level(self, levels: Levels) -> int:
         """Returns the latest level that an unused cluster may take, given one member's levels."""
         shared = self.levels.latest_shared(levels)
         return shared if self._coming == 1 else min(shared, levels.offered)
 
     def _raise_if_unused(self, now: int) -> None:
         raft = self._raft
-        level = self._level_without_consent()
+        level = self._automatic_level()
         if level <= self._coming:
             return
         log = map(raft.entry_at, range(raft.log_start.index + 1, raft.last_index + 1))
@@ -163,7 +167,7 @@ class ClusterLevel:
             # Any clock will do, because no key has a time to live yet.
             self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
 
-    def _level_without_consent(self) -> int:
+    def _automatic_level(self) -> int:
         """Returns the latest level that locks out no node that has served.
 
         When the first leader of a cluster begins, no node has served yet, and those that have not
@@ -178,7 +182,7 @@ class ClusterLevel:
         ):
             return 1
         known = [self._announced.get(member.id) for member in raft.configuration.members]
-        return min(self._aim(levels) for levels in known if levels is not None)
+        return min(self._target_level(levels) for levels in known if levels is not None)
 
     def raise_to_latest(self, now: int, *, leader_address: str | None) -> bool:
         """Raises the level of the cluster to the latest one that a member offers.

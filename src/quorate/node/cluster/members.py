@@ -84,7 +84,7 @@ class Members:
     def remove(self, node: NodeId, now: int, *, force: bool) -> None:
         configuration = self._without(node, force=force)
         if not force:
-            self._lead_no_more_if_removed(configuration, now)
+            self._hand_over_if_removed(configuration, now)
         self._change(configuration, now)
 
     def promote(self, node: NodeId, now: int) -> None:
@@ -171,7 +171,7 @@ class Members:
 
     # ------------------------------------------------------------------ leadership
 
-    def _lead_no_more_if_removed(self, configuration: Configuration, now: int) -> None:
+    def _hand_over_if_removed(self, configuration: Configuration, now: int) -> None:
         """Hands leadership over before a leader is removed.
 
         A leader could remove itself (dissertation §4.2.2), but could then not report the outcome of

@@ -11,7 +11,7 @@ from quorate.kv.errors import CommandError
 from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus
 from quorate.raft.server_state import ServerState
 
-STAMP_LIFE_US = 10_000_000
+STAMP_TTL_US = 10_000_000
 TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
 """Error codes after which the order may be accepted shortly afterwards, with a new stamp."""
 
@@ -59,8 +59,8 @@ class OrderStamps:
         # One process leads a term, so with an equal state the time is of this process's clock.
         if state != self._state.encode():
             reason = "the leader or the members have changed since the order was given"
-        elif self._info.read_monotonic_us() - int(issued) > STAMP_LIFE_US:
-            reason = f"the order was given more than {STAMP_LIFE_US // 1_000_000} s ago"
+        elif self._info.read_monotonic_us() - int(issued) > STAMP_TTL_US:
+            reason = f"the order was given more than {STAMP_TTL_US // 1_000_000} s ago"
         else:
             return
         raise CommandError(f"not executed: {reason}", code="OUTDATED")

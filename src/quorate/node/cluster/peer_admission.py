@@ -73,7 +73,7 @@ A restart is over sooner: the links of a machine that has failed end within 5 s.
 
 
 @dataclass(slots=True)
-class _Link:
+class _AcceptedLink:
     """An accepted link.
 
     Attributes:
@@ -151,7 +151,7 @@ class PeerAdmission(Generic[LinkT]):
         self._reported_addresses: Mapping[NodeId, str] = {}
         self._reported_index = 0
         self._peers: dict[NodeId, _Peer[LinkT]] = {}
-        self._links: dict[LinkT, _Link] = {}
+        self._links: dict[LinkT, _AcceptedLink] = {}
         self._pending: dict[LinkT, None] = {}  # incoming, without a hello; the oldest first
         self._decisions: list[Decision[LinkT]] = []
 
@@ -231,7 +231,7 @@ class PeerAdmission(Generic[LinkT]):
         peers = self._peers.values()
         for link in [*(peer.incoming for peer in peers), *(peer.outgoing for peer in peers)]:
             if link is not None:
-                self._judge_again(link, now)
+                self._recheck_link(link, now)
 
     def level_raised(self, level: int, now: int) -> None:
         """Refuses nodes that do not know this level from now on, and ends their links."""
@@ -244,7 +244,7 @@ class PeerAdmission(Generic[LinkT]):
                 self._decisions += map(CloseLink, self._links)  # new hellos will carry it
         self.members_changed(self._membership, now)
 
-    def _judge_again(self, link: LinkT, now: int) -> None:
+    def _recheck_link(self, link: LinkT, now: int) -> None:
         """Ends the link if its node would be refused now."""
         known = self._links[link]
         node = known.hello.sender
@@ -318,7 +318,7 @@ class PeerAdmission(Generic[LinkT]):
         is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
         is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
         if self._founding is not None and is_meant and is_peer:
-            self._founding.greeted(theirs, now)
+            self._founding.hello_received(theirs, now)
             self._review_founding(now)
 
     def _review_founding(self, now: int) -> None:
@@ -391,7 +391,7 @@ class PeerAdmission(Generic[LinkT]):
         if self._is_out_of_date(mine, theirs):
             self._decisions.append(CloseLink(link))
             return
-        self._links[link] = _Link(theirs)
+        self._links[link] = _AcceptedLink(theirs)
         peer = self._peers.pop(theirs.sender, None) or _Peer()
         self._peers[theirs.sender] = peer  # the latest accepted is the last to be forgotten
         peer.hello = theirs
@@ -539,7 +539,7 @@ class PeerAdmission(Generic[LinkT]):
             membership=self._membership,
             remembered_data_id=remembered,
             previous=previous,
-            is_second=peer is not None and self._is_second(theirs, peer, now),
+            is_second=peer is not None and self._detect_second_process(theirs, peer, now),
             acknowledged=acknowledged,
         )
         if reason is None:
@@ -553,7 +553,7 @@ class PeerAdmission(Generic[LinkT]):
             has_data=mine.shows_data,
         )
 
-    def _is_second(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:
+    def _detect_second_process(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:
         """Whether a process runs alongside the one that was accepted before it.
 
         It may run on a copy of the data directory, or be a restart while the loss of the earlier

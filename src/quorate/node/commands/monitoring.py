@@ -6,7 +6,7 @@ from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.histogram import Histogram
-from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents, Series
+from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer
@@ -110,7 +110,7 @@ def graph(context: NodeContext, event: bytes) -> Reply:
 
 @_LATENCY.define("HISTORY <event>", "Return time-latency samples for the <event> class.")
 def history(context: NodeContext, event: bytes) -> Reply:
-    return list(context.node.meter.events.series.get(printable(event), Series()).samples)
+    return list(context.node.meter.events.series.get(printable(event), LatencySeries()).samples)
 
 
 @_LATENCY.define("LATEST", "Return the latest latency samples for all events.")
@@ -155,7 +155,7 @@ def _distribution(histogram: Histogram) -> Reply:
     return {"calls": histogram.count, "histogram_usec": Shaped(Shape.MAP, counts[2:])}
 
 
-def _graph(name: str, series: Series, date_s: int) -> str:
+def _graph(name: str, series: LatencySeries, date_s: int) -> str:
     """Draws a column for each of the last samples, with its age written downward below it."""
     samples = list(series.samples)[-_GRAPH_COLUMNS:]
     durations = [duration_ms for _, duration_ms in samples]

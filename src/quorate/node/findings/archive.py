@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.protocol.status import NodeStatus
 
-ARCHIVE = Family()
+ARCHIVE = FindingFamily()
 
 BEGUN_ANEW = "archive-begun-anew"
 GAP = "archive-gap"

@@ -36,6 +36,6 @@ def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
         if finding.is_evident or status.findings is None
         for occurrence in finding.detect(status)
         if (finding.is_evident or not finding.delay_of(occurrence))
-        and occurrence.progress is None
+        and occurrence.backlog is None
         and (finding.name, occurrence.subject) not in known
     )

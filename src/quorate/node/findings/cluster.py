@@ -3,10 +3,10 @@
 import re
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence, Progress
+from quorate.node.findings.definition import Backlog, FindingFamily, Occurrence
 from quorate.node.findings.durations import format_duration
 from quorate.node.findings.own_addresses import (
-    change_to_tell,
+    address_change,
     is_hidden_from_peers,
     unreachable_reason,
 )
@@ -19,7 +19,7 @@ from quorate.protocol.status import (
 )
 from quorate.wire.resp_limits import MIB
 
-CLUSTER = Family()
+CLUSTER = FindingFamily()
 
 RESTART_S = 15
 """Longer than an election, a restart or the founding of a cluster takes."""
@@ -120,7 +120,7 @@ def _writes_stalled(status: NodeStatus) -> Iterator[Occurrence]:
         waiting = status.commit_index + 1
         yield Occurrence(
             f"writes do not complete, because no majority has stored entry {waiting}",
-            progress=Progress(status.commit_index, waiting),
+            backlog=Backlog(status.commit_index, waiting),
         )
 
 
@@ -221,7 +221,7 @@ def _follower_lagging(status: NodeStatus) -> Iterator[Occurrence]:
         if member.is_far_behind or status.is_moving_large_message:
             yield Occurrence(cause, f"catch-up of {subject}", delay_s=CATCH_UP_S)
         else:
-            yield Occurrence(cause, subject, progress=Progress(stored, status.commit_index))
+            yield Occurrence(cause, subject, backlog=Backlog(stored, status.commit_index))
 
 
 @CLUSTER.finding(
@@ -280,7 +280,7 @@ def _no_spare_voter(status: NodeStatus) -> Iterator[Occurrence]:
         yield Occurrence(
             f"only {needed} of the {len(voters)} voters keep up, and {stops}",
             action="stop no other node until the voters that are behind have caught up",
-            progress=Progress(stored[needed], status.commit_index),
+            backlog=Backlog(stored[needed], status.commit_index),
         )
 
 
@@ -321,7 +321,7 @@ def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
     is_catching_up = status.leader is not None and not status.configuration_is_committed
-    if not is_catching_up and (advice := change_to_tell(status)):
+    if not is_catching_up and (advice := address_change(status)):
         yield Occurrence(advice.cause, action=advice.action)
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.findings.durations import format_duration
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 
-DATE = Family()
+DATE = FindingFamily()
 
 TOLERANCE_MS = 5_000
 """Well above what clocks that agree, delays and many elections can add up to."""

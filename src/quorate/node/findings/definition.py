@@ -9,7 +9,7 @@ Severity = Literal["notice", "warning", "critical"]
 """`critical`: clients fail or data is at risk. `warning`: act today. `notice`: act some day."""
 
 
-class Progress(NamedTuple):
+class Backlog(NamedTuple):
     """A position and the goal that it should reach, such as two log indices.
 
     A case is as old as the oldest goal that has not been reached.
@@ -29,14 +29,14 @@ class Occurrence(NamedTuple):
             same while the case lasts.
         action: overrides the finding's action, if this case allows a more specific one.
         delay_s: overrides the finding's delay.
-        progress: set for a backlog that every busy node has, and that matters only if it persists.
+        backlog: set for a backlog that every busy node has, and that matters only if it persists.
     """
 
     cause: str
     subject: str = ""
     action: str = ""
     delay_s: int | None = None
-    progress: Progress | None = None
+    backlog: Backlog | None = None
 
 
 Detector = Callable[[NodeStatus], Iterable[Occurrence]]
@@ -90,7 +90,7 @@ class Finding(NamedTuple):
         )
 
 
-class Family:
+class FindingFamily:
     """The findings of one subject."""
 
     def __init__(self) -> None:

@@ -6,13 +6,13 @@ and `server.process.finding_log` logs `disk-hangs` from a thread.
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.findings.durations import format_duration
 from quorate.protocol.status import NodeStatus
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
 from quorate.wire.resp_limits import MIB
 
-DISK = Family()
+DISK = FindingFamily()
 
 HANG_S = 5
 _CONFIRM_S = 1

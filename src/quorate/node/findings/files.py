@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.protocol.status import CertificateStatus, FileProblem, NodeStatus
 
-FILES = Family()
+FILES = FindingFamily()
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

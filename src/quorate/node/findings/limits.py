@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 from quorate.wire.resp_limits import MIB
 
-LIMITS = Family()
+LIMITS = FindingFamily()
 
 _NEARLY_FULL = 0.9
 _MEMORY_TOLERANCE = 1.1

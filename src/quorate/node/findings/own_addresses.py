@@ -49,7 +49,7 @@ def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Advice | No
     )
 
 
-def change_to_tell(status: NodeStatus) -> Advice | None:
+def address_change(status: NodeStatus) -> Advice | None:
     """Returns which address of a node the member list lacks; None if it is up to date."""
     member = next((member for member in status.members if member.id == status.id), None)
     client, peer = status.client_address, status.peer_address

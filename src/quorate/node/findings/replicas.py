@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import Family, Occurrence
+from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.findings.durations import format_duration
 from quorate.protocol.status import NodeStatus
 
-REPLICAS = Family()
+REPLICAS = FindingFamily()
 
 _FIND_CAUSE = "find out what sets the node apart, such as its memory, processor or libraries"
 _START_VOTERS = "start the voters that are down (if they are lost, see `quorate recover --help`)"

@@ -4,14 +4,14 @@ from collections import deque
 from typing import NamedTuple
 
 from quorate.node.findings.catalogue import FINDINGS
-from quorate.node.findings.definition import Progress
+from quorate.node.findings.definition import Backlog
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256
 """Bounds the queue of changes under a driver that never reads it, such as the simulator's."""
 MAX_ENDS = 3
-"""A case flaps if it ends more often than this, each time within `CALM_US` of the last."""
-CALM_US = 300_000_000
+"""A case flaps if it ends more often than this, each time within `QUIET_US` of the last."""
+QUIET_US = 300_000_000
 """The end of a case that flaps counts only after this time, so that the log is not flooded."""
 MAX_GOALS = 3600
 """How many goals of one case are kept; at most one is added per `_GOAL_PERIOD_US`."""
@@ -29,23 +29,23 @@ class FindingChange(NamedTuple):
 
 
 class _Case:
-    """Measures how long a case has lasted; with `Progress`, how old its oldest open goal is."""
+    """Measures how long a case has lasted; with `Backlog`, how old its oldest open goal is."""
 
     def __init__(self, now: int) -> None:
         self._began_at = now
         self._goals: deque[tuple[int, int]] = deque()
 
-    def measure_age_us(self, progress: Progress | None, now: int) -> int:
-        if progress is not None:
+    def measure_age_us(self, backlog: Backlog | None, now: int) -> int:
+        if backlog is not None:
             goals = self._goals
-            while goals and goals[0][0] <= progress.reached:
+            while goals and goals[0][0] <= backlog.reached:
                 goals.popleft()
             if not goals or (
-                progress.goal > goals[-1][0]
+                backlog.goal > goals[-1][0]
                 and now >= goals[-1][1] + _GOAL_PERIOD_US
                 and len(goals) < MAX_GOALS
             ):
-                goals.append((progress.goal, now))
+                goals.append((backlog.goal, now))
             self._began_at = goals[0][1]
         return now - self._began_at
 
@@ -75,7 +75,7 @@ class FindingTracker:
             for occurrence in finding.detect(status):
                 key = (finding.name, occurrence.subject)
                 cases[key] = self._cases.get(key) or _Case(now)
-                age_ms = cases[key].measure_age_us(occurrence.progress, now) // 1000
+                age_ms = cases[key].measure_age_us(occurrence.backlog, now) // 1000
                 if age_ms >= finding.delay_of(occurrence) * 1000:
                     reported[key] = finding.describe(occurrence, age_ms=age_ms)
         self._note_changes(reported, now)
@@ -86,7 +86,7 @@ class FindingTracker:
         self._ends = {
             key: ends
             for key, ends in self._ends.items()
-            if now < ends.last_at + CALM_US or (key in self._reported and ends.times > MAX_ENDS)
+            if now < ends.last_at + QUIET_US or (key in self._reported and ends.times > MAX_ENDS)
         }
         for key in self._reported.keys() - reported.keys():
             self._ends[key] = _Ends(self._count_ends(key) + 1, now)

@@ -8,7 +8,7 @@ COMMAND: Final = "command"
 LOG_SYNC: Final = "log-sync"
 
 
-class Series:
+class LatencySeries:
     """The history of one event.
 
     Attributes:
@@ -32,13 +32,13 @@ class LatencyEvents:
 
     def __init__(self) -> None:
         self.threshold_ms = 0
-        self.series: dict[str, Series] = {}
+        self.series: dict[str, LatencySeries] = {}
 
     def note(self, event: str, *, duration_us: int, date_us: int) -> None:
         if self.threshold_ms == 0 or duration_us < self.threshold_ms * 1000:
             return
         if event not in self.series:
-            self.series[event] = Series()
+            self.series[event] = LatencySeries()
         series, date_s, duration_ms = self.series[event], date_us // 1_000_000, duration_us // 1000
         if series.samples and series.samples[-1][0] == date_s:
             duration_ms = max(duration_ms, series.samples.pop()[1])

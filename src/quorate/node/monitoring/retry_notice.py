@@ -23,19 +23,19 @@ class RetryNotice:
 
     def __init__(self) -> None:
         self.until = 0
-        self._is_given = False
+        self._is_logged = False
 
     def restarted(self, now: int) -> None:
         """Records that an earlier process of this node may have left writes unanswered."""
         self.until = now + RETRY_PERIOD_US
 
     def write_arrived(self, address: str) -> list[str]:
-        return self._give(f"client {address} writes without a session right after a restart")
+        return self._log_once(f"client {address} writes without a session right after a restart")
 
     def reply_lost(self, address: str) -> list[str]:
-        return self._give(f"client {address} was disconnected before the reply to a write")
+        return self._log_once(f"client {address} was disconnected before the reply to a write")
 
-    def _give(self, event: str) -> list[str]:
-        lines = [] if self._is_given else [f"{event}. {_ADVICE}"]
-        self.until, self._is_given = 0, True
+    def _log_once(self, event: str) -> list[str]:
+        lines = [] if self._is_logged else [f"{event}. {_ADVICE}"]
+        self.until, self._is_logged = 0, True
         return lines

@@ -11,7 +11,7 @@ from quorate.protocol.replies import Reply
 MAX_SLOW_LOG_LENGTH: Final = 1024
 
 
-class _Entry:
+class _SlowCommand:
     """One command. Under overload every command adds one, so its reply is built only on demand."""
 
     def __init__(
@@ -25,12 +25,16 @@ class _Entry:
         self._number = number
         self._date_us = date_us
         self._duration_us = duration_us
-        self._words = arguments
+        self._arguments = arguments
         self._address = client.addresses[0]
         self._name = client.state.name
 
     def reply(self) -> Reply:
-        arguments = shown_arguments(self._words) if isinstance(self._words, list) else self._words
+        arguments = (
+            shown_arguments(self._arguments)
+            if isinstance(self._arguments, list)
+            else self._arguments
+        )
         date_s = self._date_us // 1_000_000
         return [self._number, date_s, self._duration_us, arguments, self._address, self._name]
 
@@ -46,7 +50,7 @@ class SlowLog:
     def __init__(self) -> None:
         self.threshold_us = 10_000
         self.max_length = 128
-        self._entries: deque[_Entry] = deque(maxlen=self.max_length)
+        self._entries: deque[_SlowCommand] = deque(maxlen=self.max_length)
         self._added = 0
 
     @property
@@ -61,7 +65,7 @@ class SlowLog:
     def add(
         self, arguments: KeptArguments, client: Connection, *, duration_us: int, date_us: int
     ) -> None:
-        self._entries.appendleft(_Entry(self._added, date_us, duration_us, arguments, client))
+        self._entries.appendleft(_SlowCommand(self._added, date_us, duration_us, arguments, client))
         self._added += 1
 
     def __len__(self) -> int:

@@ -105,7 +105,7 @@ class Digester:
         else:
             state, self.due_at = RoundState.COMPUTING, 0
             self._began_at = self._stepped_at = None
-            self._taker.give_way()
+            self._taker.yield_to_digest()
             self._steps = digest_in_steps(snapshot(), self._new_hash())
             self.is_walking = True
         self.round = Round(entry.index, entry.time_ms, is_repeat, state)
@@ -143,4 +143,4 @@ class Digester:
         assert self.round is not None
         self.round = msgspec.structs.replace(self.round, state=state, digest=digest)
         self._steps, self.is_walking = iter(()), False
-        self._taker.go_on()
+        self._taker.digest_ended()

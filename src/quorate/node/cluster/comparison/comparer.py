@@ -14,8 +14,8 @@ from quorate.kv.query import Query
 from quorate.node.cluster.comparison.disputes import Disputes, Subject
 from quorate.node.cluster.comparison.report import (
     MAX_REPORTED_CHECKSUMS,
+    ComparisonReport,
     Peer,
-    Report,
     Verdict,
     decode_report,
     encode_report,
@@ -68,7 +68,7 @@ class Comparer:
         self._disputes = Disputes(replica.raft.me)
         self._takes_reports: set[NodeId] = set()
         self._peers: dict[NodeId, Peer] = {}
-        self._sent: dict[NodeId, tuple[Report, int]] = {}
+        self._sent: dict[NodeId, tuple[ComparisonReport, int]] = {}
         self._set_period_s = 0
         self._period_s = 0  # in force
         self._compared_round = 0
@@ -165,7 +165,7 @@ class Comparer:
             self._sent.pop(node, None)
             self._disputes.forget(node)
 
-    def _take_report(self, node: NodeId, report: Report, now: int) -> None:
+    def _take_report(self, node: NodeId, report: ComparisonReport, now: int) -> None:
         peer = self._peers.get(node)
         if peer is not None and peer.report.data_id != report.data_id:
             self._disputes.forget(node)
@@ -193,7 +193,7 @@ class Comparer:
         if own.index > self._compared_round:
             self._compared_round, self._compared_at = own.index, now
 
-    def _report_for(self, node: NodeId, now: int, *, is_quarantined: bool) -> Report:
+    def _report_for(self, node: NodeId, now: int, *, is_quarantined: bool) -> ComparisonReport:
         own, peer = self._replica.checksums, self._peers.get(node)
         start, checksums, verdict = 0, b"", None
         wanted = own.first_index or self._replica.state.last_applied + 1
@@ -205,7 +205,7 @@ class Comparer:
             lost = self._disputes.outvoted.get(node)
             if lost is not None and self._raft.me in lost.nodes and not is_quarantined:
                 verdict = Verdict(peer.report.data_id, lost)
-        return Report(
+        return ComparisonReport(
             data_id=self._identity.data_id,
             boot=self._identity.boot,
             first_index=start,

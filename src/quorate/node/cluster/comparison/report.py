@@ -20,7 +20,7 @@ class Verdict(msgspec.Struct, frozen=True, array_like=True):
     difference: DifferenceStatus
 
 
-class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The data of a `ReplicaReport`. A later report makes up for one that was lost.
 
     Attributes:
@@ -45,10 +45,10 @@ class Report(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 encode_report = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Report).decode
+_decode = msgspec.msgpack.Decoder(ComparisonReport).decode
 
 
-def decode_report(data: bytes) -> Report | None:
+def decode_report(data: bytes) -> ComparisonReport | None:
     """Returns None for a malformed report, which later shows as an overdue round."""
     try:
         report = _decode(data)
@@ -66,13 +66,13 @@ class Peer:
         next_index: the next entry to compare; earlier ones were compared or are no longer kept.
     """
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: ComparisonReport) -> None:
         self.report = report
         self.checksums = Window()
         self.next_index = 0
         self._heard_at = 0
 
-    def take(self, report: Report, now: int) -> None:
+    def take(self, report: ComparisonReport, now: int) -> None:
         """Records the member's next report."""
         self.report, self._heard_at = report, now
         if report.checksums:
