@@ -29,7 +29,7 @@ from quorate.node.backup_jobs import (
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
-from quorate.node.monitoring.audit import describe_client
+from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.ready import GatewayReady
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.replica.replica import Replica

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
 from quorate.kv.query import Figures
-from quorate.node.cluster.levels import has_writes
+from quorate.node.cluster.levels import was_written_to
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.gateway import Gateway
 from quorate.node.memory_plan import MemoryPlan
@@ -104,13 +104,8 @@ class DefaultLimit:
         self._has_decided = True
         if self._chosen is not None:
             self._wanted = self._chosen
-        elif self._is_unused() or (self._is_restored and self._has_room()):
+        elif not was_written_to(self._raft) or (self._is_restored and self._has_room()):
             self._wanted = self._computed = self._safe_limit
-
-    def _is_unused(self) -> bool:
-        raft = self._raft
-        log = map(raft.entry_at, range(1, raft.last_index + 1))
-        return raft.log_start.index == 0 and not any(map(has_writes, log))
 
     def _has_room(self) -> bool:
         """Whether the data could still grow by a quarter below the limit."""

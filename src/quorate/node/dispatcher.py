@@ -21,7 +21,7 @@ from quorate.node.connections.requests import Read, RelayedCommand, Request, Ses
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
-from quorate.node.monitoring.retry_notice import RetryNotice
+from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.parsing.transaction_limits import check_queued

@@ -26,9 +26,9 @@ from quorate.node.cluster.members import Members
 from quorate.node.commands.context import NodeParts
 from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
+from quorate.node.monitoring.log_lines import ScriptLog
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
-from quorate.node.monitoring.script_log import ScriptLog
 from quorate.node.ready import GatewayReady, NodeReady
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.results import QUARANTINED, REMOVED, encode_not_leader

@@ -1,6 +1,6 @@
 """`redis.log` neither floods the log of a node nor forges its lines."""
 
-from quorate.node.monitoring.script_log import ScriptLog
+from quorate.node.monitoring.log_lines import ScriptLog
 
 
 def test_lines_are_quoted_and_limited():

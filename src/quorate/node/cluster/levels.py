@@ -13,17 +13,25 @@ from collections.abc import Iterable, Mapping, Sequence
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
+from quorate.node.cluster.orders import not_leader_error
 from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, WallClocks
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
+from quorate.raft.server_state import ServerState
 from quorate.replica.records import LevelChange
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import check_level, decode_level
 from quorate.wire.announcement import Levels, describe_rules
 
 
-def has_writes(entry: Entry) -> bool:
+def was_written_to(raft: ServerState) -> bool:
+    """Whether clients may have written: the log holds a command, or has been compacted."""
+    log = map(raft.entry_at, range(1, raft.last_index + 1))
+    return raft.log_start.index > 0 or any(map(_has_writes, log))
+
+
+def _has_writes(entry: Entry) -> bool:
     """Whether an entry holds commands. Nodes open sessions before they have any."""
     return entry.kind is EntryKind.DATA and any(
         isinstance(operation, Submission) and operation.commands
@@ -157,12 +165,10 @@ class ClusterLevel:
         return shared if self._coming == 1 else min(shared, levels.offered)
 
     def _raise_if_unused(self, now: int) -> None:
-        raft = self._raft
         level = self._automatic_level()
         if level <= self._coming:
             return
-        log = map(raft.entry_at, range(raft.log_start.index + 1, raft.last_index + 1))
-        self._was_written_to = raft.log_start.index > 0 or any(map(has_writes, log))
+        self._was_written_to = was_written_to(self._raft)
         if not self._was_written_to:
             # Any clock will do, because no key has a time to live yet.
             self._replica.set_level(LevelChange(level, self.date_ms(now)), now)
@@ -199,7 +205,7 @@ class ClusterLevel:
                 announced its levels, or the members' clocks differ.
         """
         if not self._raft.is_leader:
-            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
+            raise not_leader_error(leader_address)
         known = {
             member.id: self.latest_of(member.id) or 0 for member in self._raft.configuration.members
         }

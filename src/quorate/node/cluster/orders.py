@@ -16,6 +16,11 @@ TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
 """Error codes after which the order may be accepted shortly afterwards, with a new stamp."""
 
 
+def not_leader_error(leader_address: str | None) -> CommandError:
+    """Returns the refusal of an order by a node that does not lead."""
+    return CommandError(leader_address or "no leader is known", code="NOTLEADER")
+
+
 def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
     """Returns the arguments that make an order conditional; none for an older leader.
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
+from quorate.node.cluster.orders import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import ClockStatus
@@ -186,7 +187,7 @@ class WallClocks:
             CommandError: nothing was changed.
         """
         if not self._raft.is_leader:
-            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
+            raise not_leader_error(leader_address)
         state = self._replica.state
         if state.last_applied_term != self._raft.current_term or self._raft.is_transferring:
             raise CommandError("the leader is changing: try again in a moment", code="TRYAGAIN")

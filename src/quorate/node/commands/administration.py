@@ -6,6 +6,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
+from quorate.node.cluster.orders import not_leader_error
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.server import request_snapshot
 from quorate.node.connections.requests import RelayedCommand
@@ -129,7 +130,7 @@ def member_(context: NodeContext, *arguments: bytes) -> Reply:
     overview = context.node.overview
     order = overview.stamps.checked(context.arguments)[1:]
     if not context.node.replica.raft.is_leader:
-        raise CommandError(overview.leader_address or "no leader is known", code="NOTLEADER")
+        raise not_leader_error(overview.leader_address)
     match order:
         case [name, node, *rest, option, data_id] if option.upper() == b"DATA":
             context.node.members.check_data_id(_node_id(node), data_id)

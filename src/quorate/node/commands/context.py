@@ -16,7 +16,7 @@ from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.monitoring.audit import MAX_AUDITED_WORDS, audit_line
+from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView, Overview
 from quorate.node.parsing.definition import CommandResult, NodeCommand

@@ -7,10 +7,10 @@ with one reading of its clock. That reading comes after the turn, so it includes
 
 from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Answers, ReplySlot
-from quorate.node.monitoring.audit import describe_client
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents
+from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.monitors import Monitors
 from quorate.node.monitoring.slow_log import SlowLog
 from quorate.node.refusals import Refusals

@@ -1,17 +1,49 @@
-"""`QUORATE.METRICS`: the definition of each metric."""
+"""`QUORATE.METRICS`: each metric, and its output in the text format of Prometheus (0.0.4)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
-from quorate.node.monitoring.exposition import Samples, family_lines
+from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView
 from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus, Statistics
 from quorate.replica.snapshot_taker import SnapshotTaker
 
 _ROLES = ("follower", "pre-candidate", "candidate", "leader")
+
+
+Value = float | Histogram
+Samples = Value | Mapping[tuple[str | int, ...], Value] | None
+"""One value, or several by the values of their labels; None if there is nothing to report."""
+_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+
+
+def family_lines(
+    name: str, kind: str, meaning: str, labels: tuple[str, ...], samples: Samples
+) -> Iterator[str]:
+    """Yields the lines of one metric."""
+    yield f"# HELP {name} {meaning}"
+    yield f"# TYPE {name} {kind}"
+    if samples is None:
+        return
+    by_labels = samples if isinstance(samples, Mapping) else {(): samples}
+    for values, value in by_labels.items():
+        pairs = ",".join(
+            f'{label}="{str(text).translate(_ESCAPES)}"'
+            for label, text in zip(labels, values, strict=True)
+        )
+        braces = f"{{{pairs}}}" if pairs else ""
+        if isinstance(value, Histogram):
+            bucket = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
+            for bound_us, count in value.cumulative():
+                yield f'{bucket}le="{bound_us / 1e6}"}} {count}'
+            yield f'{bucket}le="+Inf"}} {value.count}'
+            yield f"{name}_sum{braces} {value.sum_us / 1e6}"
+            yield f"{name}_count{braces} {value.count}"
+        else:
+            yield f"{name}{braces} {int(value) if isinstance(value, bool) else value}"
 
 
 class Sources(NamedTuple):

@@ -1,5 +1,6 @@
 """Describes a node: for `QUORATE.STATUS` and `INFO`, and for clients that look for the leader."""
 
+from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
@@ -9,7 +10,6 @@ from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.query import Figures, Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.link_states import LinkStates
 from quorate.node.cluster.orders import OrderStamps
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import DiskMeter
@@ -19,8 +19,10 @@ from quorate.node.serving.state import ServingState
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import (
+    LINK_NOT_MADE,
     ArchiveStatus,
     FileProblem,
+    LinkStatus,
     MemberStatus,
     NodeInfo,
     NodeStatus,
@@ -31,6 +33,47 @@ from quorate.replica.replica import Replica
 
 _LARGE_MESSAGE_US = 3_000_000
 """How long a large message counts as moving after one of its parts has arrived."""
+
+
+LOSS_WINDOW_US = 600_000_000
+"""How long the loss of a connection is remembered."""
+MAX_LOSSES = 1000
+
+
+class _LinkState:
+    def __init__(self) -> None:
+        self.error = LINK_NOT_MADE  # empty while it is up
+        self.is_refused = False
+        self.lost_at: deque[int] = deque(maxlen=MAX_LOSSES)
+
+
+class LinkStates:
+    """The state of a node's outgoing links, and how often each was lost."""
+
+    def __init__(self) -> None:
+        self._links: dict[int, _LinkState] = {}
+
+    def note_made(self, peer: int) -> None:
+        """Records a new connection."""
+        link = self._links.setdefault(peer, _LinkState())
+        link.error, link.is_refused = "", False
+
+    def note_failure(self, peer: int, error: str, now: int, *, is_refused: bool) -> None:
+        """Records that a connection was lost, or that an attempt to open one has failed."""
+        link = self._links.setdefault(peer, _LinkState())
+        if not link.error and not is_refused:
+            link.lost_at.append(now)
+        link.error, link.is_refused = error, is_refused
+
+    def forget(self, peer: int) -> None:
+        """Drops what is known about a node that is not a member."""
+        self._links.pop(peer, None)
+
+    def describe(self, peer: int, now: int) -> LinkStatus:
+        """Describes the connection to a member."""
+        link = self._links.get(peer) or _LinkState()
+        losses = sum(now < lost_at + LOSS_WINDOW_US for lost_at in link.lost_at)
+        return LinkStatus(peer, not link.error, link.is_refused, link.error, losses)
 
 
 class NodeView(msgspec.Struct, frozen=True):

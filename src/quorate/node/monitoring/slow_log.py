@@ -30,11 +30,8 @@ class _SlowCommand:
         self._name = client.state.name
 
     def reply(self) -> Reply:
-        arguments = (
-            shown_arguments(self._arguments)
-            if isinstance(self._arguments, list)
-            else self._arguments
-        )
+        kept = self._arguments
+        arguments = shown_arguments(kept) if isinstance(kept, list) else kept
         date_s = self._date_us // 1_000_000
         return [self._number, date_s, self._duration_us, arguments, self._address, self._name]
 

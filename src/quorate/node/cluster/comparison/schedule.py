@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
+from quorate.node.cluster.orders import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.replica.comparison.rounds import Round, RoundState
@@ -61,7 +62,7 @@ class Schedule:
         """
         raft = self._raft
         if not raft.is_leader:
-            raise CommandError(leader_address or "no leader is known", code="NOTLEADER")
+            raise not_leader_error(leader_address)
         if len(raft.configuration.members) == 1:
             raise CommandError("the cluster has one member, so there is nothing to compare")
         if self._is_busy(rounds, now):

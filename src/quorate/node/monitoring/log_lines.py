@@ -1,0 +1,78 @@
+"""The lines that clients cause in a node's log: audited commands, `redis.log`, and retries."""
+
+from quorate.kv.errors import printable
+from quorate.node.connections.connection import Connection
+
+MAX_AUDITED_WORDS = 500
+MAX_LOG_LINES = 100
+_SECOND_US = 1_000_000
+
+RETRY_PERIOD_US = 30_000_000
+"""Writes that arrive within this time after a restart may be sent for the second time."""
+_RETRY_ADVICE = (
+    "A client that sends an unanswered write again, as redis-py and ioredis do by default, may "
+    "execute it twice: use quorate.Redis or ONCE, or switch its retries off. This is logged once"
+)
+
+
+def audit_line(connection: Connection, words: list[str]) -> str:
+    """Returns the line for an accepted change of members, users or settings."""
+    return f"{describe_client(connection)} sent: {' '.join(map(_quoted, words))}"
+
+
+def describe_client(connection: Connection) -> str:
+    """Returns the user and the address of a client, for the node's log."""
+    return f"user {_quoted(printable(connection.state.user_name))} at {connection.addresses[0]}"
+
+
+def _quoted(word: str) -> str:
+    """Quotes an argument if it could be mistaken for several arguments or lines."""
+    return word if word and word.isprintable() and not {" ", "'", '"'} & set(word) else repr(word)
+
+
+class ScriptLog:
+    """Passes on `MAX_LOG_LINES` lines of `redis.log` a second, and drops further ones."""
+
+    def __init__(self) -> None:
+        self._room = 0
+        self._renewed_at = 0
+
+    def line_for(self, text: bytes, now: int) -> str | None:
+        """Returns the line to log, if any. It is quoted, so it cannot pass for the node's own."""
+        if now >= self._renewed_at:
+            self._room, self._renewed_at = MAX_LOG_LINES, now + _SECOND_US
+        if not self._room:
+            return None
+        self._room -= 1
+        return f"a script logs {text.decode(errors='replace')!r}"
+
+
+class RetryNotice:
+    """Logs once that a plain client may have executed a write twice.
+
+    A write that redis-py or ioredis sends again has the same bytes as a new one, on a new
+    connection. A node that dropped it would sooner or later drop a write that was meant. So the
+    node only reports the two events after which clients retry: a lost reply and a restart.
+
+    Attributes:
+        until: before this time, `write_arrived` has to be called for a plain write.
+    """
+
+    def __init__(self) -> None:
+        self.until = 0
+        self._is_logged = False
+
+    def restarted(self, now: int) -> None:
+        """Records that an earlier process of this node may have left writes unanswered."""
+        self.until = now + RETRY_PERIOD_US
+
+    def write_arrived(self, address: str) -> list[str]:
+        return self._log_once(f"client {address} writes without a session right after a restart")
+
+    def reply_lost(self, address: str) -> list[str]:
+        return self._log_once(f"client {address} was disconnected before the reply to a write")
+
+    def _log_once(self, event: str) -> list[str]:
+        lines = [] if self._is_logged else [f"{event}. {_RETRY_ADVICE}"]
+        self.until, self._is_logged = 0, True
+        return lines
