@@ -5,6 +5,7 @@ The client is a parameter. A test in which a node fails lets all four clients me
 
 import asyncio
 import contextlib
+import gc
 import os
 import socket
 import threading
@@ -19,6 +20,7 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate import ClerkError, NotExecutedError, OutcomeUnknownError, WrongClusterError
 from quorate.client.connection.ask import ask
+from quorate.protocol.addresses import parse_address
 from quorate.tools.local_cluster.cluster import LocalCluster
 
 pytestmark = pytest.mark.processes
@@ -174,6 +176,24 @@ def test_close_ends_the_connections(secure, connect, as_app):
         assert is_connected()
         client.close()  # and again at the end
         eventually(lambda: not is_connected(), "the node has no connection of the client")
+
+
+def test_close_leaves_no_socket_open(secure, connect, as_app):
+    """`asyncio.Redis` once left a TLS shutdown behind, which the end of the loop cut off."""
+    with connect(secure.servers, **as_app) as client:
+        client.increment("app:n")
+        sockets = sockets_to(parse_address(secure.servers[0]))
+    assert sockets
+    assert [each for each in sockets if each.fileno() >= 0] == []
+
+
+def sockets_to(address):
+    found = []
+    for each in gc.get_objects():
+        with contextlib.suppress(OSError):  # it is not connected
+            if issubclass(type(each), socket.socket) and each.getpeername() == address:
+                found.append(each)
+    return found
 
 
 def test_refused_login_ends_the_call(secure, connect, as_app):

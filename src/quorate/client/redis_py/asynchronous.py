@@ -25,7 +25,7 @@ class AsyncOnceConnection(OnceConnection):
     async def _close_link(self) -> None:
         link, self._link = self._link, None
         if link is not None:
-            await link.disconnect(nowait=True)
+            await _close(link)
 
     async def can_read(self, *_: Any, **__: Any) -> bool:
         return bool(self._replies)
@@ -87,7 +87,19 @@ class AsyncOnceConnection(OnceConnection):
         except redis.RedisError:
             return False
         finally:
-            await probe.disconnect(nowait=True)
+            await _close(probe)
+
+
+async def _close(link: Any) -> None:
+    """Closes a link without waiting for its node.
+
+    With TLS, redis-py alone would keep the socket open until the node has confirmed the end. A
+    frozen node never does, and a program's event loop may stop before a healthy one has.
+    """
+    writer = getattr(link, "_writer", None)
+    if writer is not None and not writer.is_closing():
+        writer.transport.abort()
+    await link.disconnect(nowait=True)
 
 
 class Redis(redis.asyncio.Redis):
