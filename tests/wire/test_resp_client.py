@@ -91,6 +91,34 @@ def test_malformed_reply_is_refused(data):
         assert error.startswith("Protocol error: ")
 
 
+@pytest.mark.parametrize(
+    ("data", "text"),
+    [
+        (b"HTTP/1.1 400\r\n", "b'H' does not begin a reply"),
+        (b"\x9b\r\n", r"b'\x9b' does not begin a reply"),
+        (b"$x\r\n", "invalid integer"),
+        (b"(x\r\n", "invalid integer"),
+        (b",x\r\n", "invalid double"),
+        (b"$-2\r\n", "invalid length"),
+        (b"$9999999999\r\n", "invalid length"),
+        (b"*9999999999\r\n", "invalid length"),
+        (b"+a\nb", "invalid line"),
+    ],
+)
+def test_texts_that_the_shell_prints(data, text):
+    assert parse([data]) == ([], f"Protocol error: {text}")
+
+
+@pytest.mark.parametrize(
+    "element", [b":1\r\n", b"*0\r\n", b"_\r\n", b"-E\r\n", b"%1\r\n_\r\n_\r\n"]
+)
+@pytest.mark.parametrize("kind", [b"*", b"%", b"~", b">"])
+def test_size_limit_holds_for_small_elements_in_many_chunks(kind, element):
+    chunks = [kind + b"1985\r\n", *[element * 100] * 8]
+    limits = ReplyLimits(max_reply_bytes=2000)
+    assert parse(chunks, limits) == ([], "Protocol error: too big reply")
+
+
 def test_bytes_after_error_are_ignored():
     parser = ReplyParser(TIGHT)
     with pytest.raises(ProtocolError):

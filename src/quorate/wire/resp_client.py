@@ -82,6 +82,7 @@ _RESP3_LINES: dict[str, Callable[[bytes], ReceivedReply]] = {
     ",": float,
     "(": int,
 }
+_LINE_NAMES = {",": "double", "(": "integer"}  # for errors
 
 
 class _Aggregate(msgspec.Struct):
@@ -210,10 +211,12 @@ class ReplyParser:
             return _bulk(data, common.end(), int(common[1]), 0)
         kind = chr(data[position])
         if kind in self._lines:
-            return self._line(self._lines[kind], data, position)
+            return self._line(kind, data, position)
         if kind not in ":$=" and kind not in _AGGREGATES:
-            raise ProtocolError(f"Protocol error: {kind!r} does not begin a reply")
-        header = read_number(data, position + 1, "Protocol error: invalid number")
+            raise ProtocolError(
+                f"Protocol error: {bytes([data[position]])!r} does not begin a reply"
+            )
+        header = read_number(data, position + 1, "Protocol error: invalid integer")
         if header is None:
             return None, position
         number, end = header
@@ -223,17 +226,14 @@ class ReplyParser:
             return header
         if number == -1:
             return None, end
+        if not 0 <= number <= self._max_bytes:
+            raise ProtocolError("Protocol error: invalid length")
         if kind not in _AGGREGATES:
             return _bulk(data, end, number, _VERBATIM_PREFIX_BYTES if kind == "=" else 0)
-        if not 0 <= number <= self._max_bytes:
-            raise ProtocolError("Protocol error: invalid multibulk length")
         length = 2 * number if kind == "%" else number
         return _Aggregate(kind, length, []) if length else _AGGREGATES[kind]([]), end
 
-    @staticmethod
-    def _line(
-        convert: Callable[[bytes], ReceivedReply], data: bytes, position: int
-    ) -> tuple[ReceivedReply, int]:
+    def _line(self, kind: str, data: bytes, position: int) -> tuple[ReceivedReply, int]:
         longest = position + _MAX_LINE_BYTES
         line = _rest_of_line(data, position + 1, longest)
         assert line is not None
@@ -242,17 +242,17 @@ class ReplyParser:
         if line_break in (b"", b"\r") and end < longest:
             return None, position
         if line_break != b"\r\n" or end == longest:
-            raise ProtocolError("Protocol error: invalid simple string")
+            raise ProtocolError("Protocol error: invalid line")
         try:
-            return convert(line[0]), end + 2
+            return self._lines[kind](line[0]), end + 2
         except (KeyError, ValueError):
-            raise ProtocolError("Protocol error: invalid null, bool or number") from None
+            raise ProtocolError(
+                f"Protocol error: invalid {_LINE_NAMES.get(kind, 'line')}"
+            ) from None
 
 
 def _bulk(data: bytes, start: int, length: int, prefix_bytes: int) -> tuple[bytes | None, int]:
     """Returns the bulk string that follows its header at `start`, and its end."""
-    if length < 0:
-        raise ProtocolError("Protocol error: invalid bulk length")
     end = start + length + 2
     if end > len(data):
         return None, end

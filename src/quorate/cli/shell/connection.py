@@ -54,9 +54,9 @@ class ShellConnection:
         connected = connect_blocking(parse_address(server), timeout_s=_CONNECT_TIMEOUT_S)
         self._connection = BlockingConnection(connected, server, access.tls, reply_parser())
         self._connection.timeout_s = _CONNECT_TIMEOUT_S
+        with self._closed_on_failure():
+            self._connection.shake_hands()
         try:
-            with self._closed_on_failure():
-                self._connection.shake_hands()
             if access.login:
                 self._connection.timeout_s += LOGIN_DELAY_US / 1_000_000
                 self.require(*access.login)
@@ -95,6 +95,8 @@ class ShellConnection:
             try:
                 return cast("ShellReply", self._connection.replies(1)[0])
             except ConnectionResetError as error:
+                if error.errno is not None:  # a reset, which the system has described
+                    raise
                 raise ConnectionResetError("it ended the connection") from error
 
     @property

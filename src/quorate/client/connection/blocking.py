@@ -103,8 +103,15 @@ class BlockingConnection:
         poll = select.poll()
         poll.register(self, events)
         if not poll.poll(None if self.timeout_s is None else self.timeout_s * 1000):
-            in_handshake = self._encryption.is_in_handshake
-            raise TimeoutError("the TLS handshake timed out" if in_handshake else "timed out")
+            raise TimeoutError(self._timeout_text(events))
+
+    def _timeout_text(self, events: int) -> str:
+        """Returns the text that a socket of the standard library has."""
+        if not self._encryption.is_on:
+            return "timed out"
+        if self._encryption.is_in_handshake:
+            return "The handshake operation timed out"
+        return f"The {'read' if events == select.POLLIN else 'write'} operation timed out"
 
     # ------------------------------------------------------------------ methods that never wait
 
@@ -144,6 +151,8 @@ class BlockingConnection:
     def _read(self, max_bytes: int) -> bytes:
         data = self._socket.recv(max_bytes)
         if not data:
+            if self._encryption.is_in_handshake:
+                raise ConnectionAbortedError("TLS/SSL connection has been closed (EOF)")
             raise ConnectionResetError("it has closed the connection")
         self._has_received = True
         plain, answer = self._encryption.receive(data)
