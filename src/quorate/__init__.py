@@ -134,6 +134,9 @@ if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an at
             return import_module("importlib.metadata").version("quorate")
         if name == "asyncio":  # as `redis.asyncio` after `import redis`
             return import_module("quorate.asyncio")
+        if name == "clerk":  # in earlier releases, `quorate.clerk.errors` needed no import
+            import_module("quorate.clerk.errors")
+            return globals()[name]
         if name != "Redis" and name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         homes = ["client.redis_py.blocking"] if name == "Redis" else _HOMES

@@ -1,7 +1,7 @@
 """Keeps the import paths of earlier releases working after their modules have moved.
 
-Programs import these paths, and pickled exceptions and settings name them. Importing this module
-installs the finder; a module is loaded only when its old path is imported.
+Programs import these paths, and pickled exceptions, settings and results name them. Importing this
+module installs the finder; a module is loaded only when its old path is imported.
 """
 
 import sys
@@ -10,23 +10,43 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 _MOVED = {
-    "quorate.clerk.core": "quorate.client.core.clerk.core",
-    "quorate.clerk.errors": "quorate.client.core.errors",
-    "quorate.clerk.settings": "quorate.client.core.settings",
-    "quorate.runtime.async_clerk": "quorate.client.clerk.asynchronous",
-    "quorate.runtime.clerk": "quorate.client.clerk.blocking",
-    "quorate.runtime.redis_py.errors": "quorate.client.redis_py.errors",
+    "checker.model": "testing.checker.model",
+    "clerk.backoff": "client.core.backoff",
+    "clerk.codes": "client.core.errors",
+    "clerk.conversation": "client.core.clerk.connections",
+    "clerk.core": "client.core.clerk.core",
+    "clerk.errors": "client.core.errors",
+    "clerk.link": "client.core.clerk.link",
+    "clerk.numbering": "client.core.clerk.requests",
+    "clerk.operations": "client.core.clerk.operations",
+    "clerk.reads": "client.core.clerk.core",
+    "clerk.servers": "client.core.clerk.server_choice",
+    "clerk.settings": "client.core.settings",
+    "clerk.writes": "client.core.clerk.writes",
+    "raft.acceptance": "raft.follower.acceptance",
+    "raft.incoming": "raft.follower.incoming",
+    "raft.reads": "raft.leader.reads",
+    "raft.remote": "raft.follower.remote",
+    "raft.snapshot_transfer": "raft.leader.snapshot_transfer",
+    "raft.spares": "raft.leader.spares",
+    "replica.waiting_reads": "replica.reads",
+    "runtime.async_clerk": "client.clerk.asynchronous",
+    "runtime.clerk": "client.clerk.blocking",
+    "runtime.handles.places": "client.clerk.handles.geo",
+    "runtime.handles.sorted_sets": "client.clerk.handles.sorted_sets",
+    "runtime.redis_py.errors": "client.redis_py.errors",
 }
-"""Both paths give the same module."""
+"""The old and the new path of each module, below `quorate`. Both give the same module."""
 
 _DISSOLVED: dict[str, dict[str, str]] = {
-    "quorate.clerk": {},
-    "quorate.clerk.stream": {
-        "ProtocolError": "quorate.wire.errors.ProtocolError",
-        "ReplyStream": "quorate.wire.resp_client.ReplyParser",
-        "encode_requests": "quorate.wire.resp_client.encode_commands",
+    "clerk": {},
+    "clerk.stream": {
+        "ProtocolError": "wire.errors.ProtocolError",
+        "ReplyStream": "wire.resp_client.ReplyParser",
+        "encode_requests": "wire.resp_client.encode_commands",
     },
-    "quorate.runtime.redis_py": {},
+    "runtime.handles": {},
+    "runtime.redis_py": {},
 }
 """Packages and modules without a successor, and where each of their names is now."""
 
@@ -35,22 +55,30 @@ class _OldPathImporter:
     """A finder and loader for `sys.meta_path`."""
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
-        if name not in _MOVED and name not in _DISSOLVED:
+        package, _dot, path = name.partition(".")
+        if package != "quorate" or (path not in _MOVED and path not in _DISSOLVED):
             return None
-        return ModuleSpec(name, self, is_package=True)  # type: ignore[arg-type]  # `importlib.abc` is slow to import
+        return ModuleSpec(name, self, is_package=path in _DISSOLVED)  # type: ignore[arg-type]  # `importlib.abc` is slow to import
 
-    def create_module(self, _: ModuleSpec) -> None:
-        """Lets Python create an empty module."""
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        """Returns the finished module, because other threads can get it before `exec_module`."""
+        path = spec.name.removeprefix("quorate.")
+        if path in _MOVED:
+            module = import_module(f"quorate.{_MOVED[path]}")
+            spec.loader_state = module.__spec__
+            return module
+        module = ModuleType(spec.name)
+        vars(module)["__all__"] = list(_DISSOLVED[path])
+        for old_name, new_path in _DISSOLVED[path].items():
+            home, _, name = new_path.rpartition(".")
+            setattr(module, old_name, getattr(import_module(f"quorate.{home}"), name))
+        return module
 
     def exec_module(self, module: ModuleType) -> None:
-        if module.__name__ in _MOVED:  # an import returns what is in `sys.modules` afterwards
-            sys.modules[module.__name__] = import_module(_MOVED[module.__name__])
-            return
-        names = _DISSOLVED[module.__name__]
-        vars(module)["__all__"] = list(names)
-        for old_name, path in names.items():
-            home, _, name = path.rpartition(".")
-            setattr(module, old_name, getattr(import_module(home), name))
+        """Gives a moved module its own spec back, which Python has just replaced."""
+        spec = module.__spec__
+        if spec is not None and spec.loader_state is not None:
+            module.__spec__ = spec.loader_state
 
 
 sys.meta_path.append(_OldPathImporter())

@@ -7,6 +7,8 @@ public methods of the classes. `=` marks a parameter with a default.
 import inspect
 import pickle
 import pkgutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -53,6 +55,34 @@ def test_exception_that_a_release_has_pickled_is_loaded():
     assert (type(error), error.args) == (quorate.CommandError, ("ERR no",))
 
 
+def test_results_that_a_release_has_pickled_are_loaded():
+    scored = b"cquorate.runtime.handles.sorted_sets\nScored\n(Va\nF1\ntR."
+    position = b"cquorate.runtime.handles.places\nCoordinates\n(F1\nF2\ntR."
+    assert type(pickle.loads(scored)) is quorate.Scored
+    assert type(pickle.loads(position)) is quorate.Coordinates
+
+
+THREADS = """
+import threading
+from concurrent.futures import ThreadPoolExecutor
+import quorate
+together = threading.Barrier(8)
+
+def import_clerk(_):
+    together.wait()
+    from quorate.runtime.clerk import Clerk
+    return Clerk
+
+assert set(ThreadPoolExecutor(8).map(import_clerk, range(8))) == {quorate.Clerk}
+assert quorate.clerk.errors.CommandError is quorate.CommandError
+assert quorate.runtime.clerk.__spec__.name == "quorate.client.clerk.blocking"
+"""
+
+
+def test_threads_import_an_old_path_at_once():
+    subprocess.run([sys.executable, "-c", THREADS], check=True)
+
+
 def test_stream_of_the_first_release_works():
     from quorate.clerk import stream  # noqa: PLC0415 - the import is what is tested
 
@@ -61,4 +91,4 @@ def test_stream_of_the_first_release_works():
 
 def test_other_old_paths_are_not_found():
     with pytest.raises(ModuleNotFoundError):
-        __import__("quorate.clerk.writes")
+        __import__("quorate.clerk.nothing")

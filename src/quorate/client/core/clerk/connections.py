@@ -37,6 +37,7 @@ from quorate.client.core.clerk.requests import (
     Fence,
     WriteCall,
 )
+from quorate.client.core.clerk.server_choice import Aim, ServerChoice
 from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
 from quorate.client.core.errors import (
     AccessError,
@@ -46,7 +47,6 @@ from quorate.client.core.errors import (
     access_error_of,
 )
 from quorate.client.core.server_list import address_or_none, addresses_in
-from quorate.client.core.servers import Aim, ServerChoice
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply

@@ -35,6 +35,7 @@ from quorate.client.core.clerk.requests import (
     Ticket,
     WriteCall,
 )
+from quorate.client.core.clerk.server_choice import ServerChoice
 from quorate.client.core.clerk.writes import FailedWrites, Writes
 from quorate.client.core.errors import (
     ClerkError,
@@ -48,7 +49,6 @@ from quorate.client.core.errors import (
     exception_of,
     meaning_of,
 )
-from quorate.client.core.servers import ServerChoice
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply

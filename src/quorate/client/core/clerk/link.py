@@ -19,7 +19,7 @@ from collections import deque
 import msgspec
 
 from quorate.client.core.clerk.requests import ClerkRequest, ClusterQuery
-from quorate.client.core.servers import Aim
+from quorate.client.core.clerk.server_choice import Aim
 from quorate.wire.cluster_identity import CLUSTER_QUERIES
 
 
