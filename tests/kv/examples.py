@@ -1,4 +1,4 @@
-"""Settings of Hypothesis for tests with dear examples."""
+"""Settings of Hypothesis for tests with expensive examples."""
 
 from hypothesis import settings
 

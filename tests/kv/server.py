@@ -1,4 +1,4 @@
-"""A state machine of any level, to which tests send commands as words, encoded as a node does."""
+"""A state machine of any level, to which tests send commands, encoded as a node encodes them."""
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL

@@ -1,4 +1,4 @@
-"""Work in parts gives what the one call of Python gives."""
+"""Operations in parts give the same results as Python's built-in ones."""
 
 import random
 from operator import itemgetter

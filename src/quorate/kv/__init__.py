@@ -1,1 +1,1 @@
-
+"""The key/value state machine: its data, its commands, and their formats."""

@@ -68,7 +68,7 @@ class KeyValueMachine:
     """Executes commands.
 
     Args:
-        max_value_bytes: the longest value that is accepted. All servers of a cluster have to begin
+        max_value_bytes: the longest value that is accepted. All nodes of a cluster have to begin
             with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
             to `LARGEST_VALUE_BYTES`.
         steps_per_pause: see `Context`.
@@ -120,7 +120,7 @@ class KeyValueMachine:
         self._keyspace.clock.shifted_index = index
 
     def set_date(self, date_ms: int) -> None:
-        """Takes in the present date for reads."""
+        """Sets the present Unix time for reads."""
         self._date_ms = date_ms
 
     @property
@@ -130,7 +130,7 @@ class KeyValueMachine:
 
     @property
     def stored_reply_bytes(self) -> int | None:
-        """See `LeveledMachine`. The longest reply fits, also after others had to go."""
+        """See `LeveledMachine`. The longest reply fits, once older replies are dropped."""
         if self._level < Since.FITTED_MEMORY:
             return None
         return self._keyspace.max_reply_bytes // 4 * 5
@@ -139,7 +139,7 @@ class KeyValueMachine:
         """Executes an encoded command and returns its encoded reply. Never raises.
 
         A command that fails changes nothing. Bytes that are not a command also get a reply, equal
-        on all servers.
+        on all nodes.
         """
         keyspace = self._keyspace
         keyspace.free_excess()
@@ -187,7 +187,7 @@ class KeyValueMachine:
         if isinstance(write, (SetMaxMemory, SetMaxWork, SetComparePeriod)):
             return self._change_setting(write)
         if isinstance(write, ProposeMaxMemory):
-            return self._take_default_max_memory(write)
+            return self._set_default_max_memory(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
             return short_writes.apply(write, self._keyspace)
         return self._execute(as_request(write), size)
@@ -224,7 +224,7 @@ class KeyValueMachine:
             self._keyspace.is_max_memory_proposed = False
         return OK_REPLY
 
-    def _take_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
+    def _set_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
         keyspace = self._keyspace
         if self._level < Since.FITTED_MEMORY:
             return MALFORMED_REPLY
@@ -336,12 +336,12 @@ class KeyValueMachine:
             pause_point()
         if type(reply) is int:
             return _encode(reply)
-        if reply is OK:  # this and the above save a call
+        if reply is OK:  # both shortcuts save a call
             return OK_REPLY
         return encode_reply(reply, cuts_arrays=self._level >= Since.REPLY_PARTS)
 
     def _count_steps(self, steps: int) -> None:
-        """Adds the work of the last command or transaction to that of its entry."""
+        """Adds the work of the last command or transaction to the work of its entry."""
         self.entry_steps += steps
         self.is_entry_spent = (
             self.entry_steps >= ENTRY_STEPS and self._level >= Since.ENTRY_WORK_LIMIT
@@ -355,9 +355,8 @@ class KeyValueMachine:
         context.max_reply_bytes = query.max_reply_bytes
         context.steps = 0
         self._queries -= 1
-        context.position = (
-            self._queries
-        )  # reads between two entries get random numbers of their own
+        # Each read between two entries gets random numbers of its own.
+        context.position = self._queries
         user = query.user
         try:
             if user is not None and self._must_check(user):
@@ -366,9 +365,8 @@ class KeyValueMachine:
             reply = query.command.execute(context, query.arguments)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
-        if (
-            type(reply) is bytes and self._level >= Since.WORK_CEILING
-        ):  # arrays are paid by their commands
+        # A command that returns an array has paid for it.
+        if type(reply) is bytes and self._level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
@@ -388,7 +386,8 @@ class KeyValueMachine:
         """Describes the data. Unlike a query, it may be called while an entry or a read is paused.
 
         Args:
-            is_entry_open: whether an entry is paused; then they are those before that entry.
+            is_entry_open: whether an entry is paused; if so, the figures are from before that
+                entry.
         """
         keyspace = self._keyspace
         if is_entry_open:
@@ -422,7 +421,7 @@ class KeyValueMachine:
     # ------------------------------------------------------------------ the whole state
 
     def snapshot(self) -> Iterator[bytes]:
-        """Returns the whole present state in sections, while the machine goes on."""
+        """Returns the state as of now in sections, even while further entries are applied."""
         if self._level < Since.LOGGED_COMMANDS:
             return level1.snapshot(self._keyspace)
         return sections.snapshot(
@@ -430,7 +429,7 @@ class KeyValueMachine:
         )
 
     def restore(self, section: bytes) -> None:
-        """Adds one section of a snapshot to a new machine; `enter` has told the level.
+        """Adds one section of a snapshot to a new machine; `enter` has set the level.
 
         Raises:
             MalformedError: the bytes are not a section. Nothing was added.

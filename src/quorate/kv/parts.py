@@ -1,4 +1,4 @@
-"""What Python does in one call, in parts with pause points between them; see `slices`."""
+"""Built-in operations on long lists, split into parts with pause points; see `slices`."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,7 +15,7 @@ _LEAST_SAMPLES: Final = 16
 _MAX_SAMPLE_DISTANCE: Final = 64
 _PART_STRINGS: Final = 512
 PART_STRING_BYTES: Final = 1024 * 1024
-"""To hash or copy this many takes about a millisecond."""
+"""Hashing or copying this many bytes takes about a millisecond."""
 
 
 def length_of_few(strings: Iterable[bytes]) -> int:
@@ -46,7 +46,7 @@ def _string_parts(strings: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
 
 
 def release(items: list[Any], size: int = PART_ITEMS) -> None:
-    """Frees a list that is no longer needed in parts of this size, but for the last one."""
+    """Frees the items of a list in parts of this size. The last part stays."""
     while len(items) > size:
         del items[-size:]
         pause_point()
@@ -59,7 +59,7 @@ def sorted_in_parts(
 
     Runs are sorted one by one. A sample of them gives bounds that cut all runs into pieces, and
     the pieces between two bounds are merged (Shi and Schaeffer, sorting by regular sampling).
-    Runs are shorter for long strings, of which `item_bytes` is the mean length.
+    Runs are shorter for long strings; `item_bytes` is their mean length.
     """
     order: Any = key
     size = min(_SORTED_AT_ONCE, max(_LEAST_SORTED_AT_ONCE, _SORTED_BYTES // (item_bytes + 1)))

@@ -10,9 +10,9 @@ class Query(msgspec.Struct, frozen=True, gc=False):
     """A read.
 
     Attributes:
-        command: what to execute.
+        command: the command to execute.
         arguments: its name and arguments.
-        database: the one that the connection has chosen.
+        database: the number of the connection's database.
         max_reply_bytes: a reply must not be larger.
         user: the id of the sender; None for the node itself.
     """
@@ -31,10 +31,10 @@ class Figures(msgspec.Struct, frozen=True):
         databases: by number: how many keys there are, how many expire, and their mean time to live
             in milliseconds.
         data_bytes: their computed memory.
-        max_memory: the limit on that; 0 for none.
+        max_memory: the limit on `data_bytes`; 0 for none.
         max_work_ms: the ceiling on the work of one command, from level 7 on.
         compare_period_s: how often nodes compare their contents, from level 7 on.
-        expired_keys: how many this machine has freed; no part of the replicated state.
+        expired_keys: how many expired keys this machine has freed; no part of the replicated state.
     """
 
     databases: list[tuple[int, int, int]]

@@ -29,11 +29,11 @@ TRANSACTED: Final[dict[bytes, Command]] = COMMANDS | CONSTANTS.commands
 """The commands that a transaction may have, by name in capitals."""
 
 Calls = Iterable[tuple[int, list[bytes]]]
-"""The database and the arguments of each command. Many come with pause points between them."""
+"""The database and the arguments of each command. A long transaction yields pause points too."""
 
 
 def commands_of(calls: Calls, level: int) -> set[Command] | None:
-    """Returns the commands that are called; None if this level lacks one, or a database."""
+    """Returns the commands that are called; None if a command or a database does not exist."""
     commands: set[Command] = set()
     for database, arguments in calls:
         command = TRANSACTED.get(arguments[0]) if arguments else None
@@ -55,7 +55,7 @@ def check(watched: list[Watched], calls: Calls, user: User) -> None:
 
 
 def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
-    """Whether a watched key has changed. It may say so of a key that has not."""
+    """Whether a watched key has changed. False positives are possible."""
     for part in in_parts(watched, _WATCHED_PER_PAUSE):
         for each in part:
             database = keyspace.databases[each.database]

@@ -19,14 +19,14 @@ COPIED_PER_STEP: Final = 128
 """Bytes that are copied into new memory, filled or compared."""
 COMMAND_STEPS: Final = 15
 ARGUMENT_STEPS: Final = 2
-"""Every command costs these, and the copies of its arguments and its reply."""
+"""Every command pays these two prices, and for copying its arguments and its reply."""
 
 ENTRY_STEPS: Final = 250_000
-"""After this much work, the other commands of an entry are postponed. It belongs to level 5."""
+"""After this much work, the other commands of an entry are postponed. Level 5 fixes it."""
 FIXED_MAX_STEPS: Final = 2_000_000
 
 TOO_MUCH_WORK: Final = "work exceeds maximum allowed"
-"""Stands in the text of every error that the ceiling has caused."""
+"""Appears in every error that the ceiling has caused."""
 
 
 def too_much_work(level: int, max_work_ms: int) -> TooMuchWorkError:

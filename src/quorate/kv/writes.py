@@ -12,7 +12,7 @@ from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
 from quorate.kv.formats.entries import (
     LoggedCommand,
-    LongRequest,
+    LongCommand,
     LongTransaction,
     Setting,
     Transaction,
@@ -29,14 +29,14 @@ decode_write: Final = msgspec.msgpack.Decoder(
     ShortWrite | LoggedCommand | Transaction | UserChange | Setting
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LongRequest | LongTransaction | UserChange | Setting
+    ShortWrite | LongCommand | LongTransaction | UserChange | Setting
 ).decode
 
 
 def decode_long_write(encoded: bytes) -> AnyWrite:
     """Does what `decode_write` does, with pause points. The calls of a transaction stay encoded."""
-    write: AnyWrite | LongRequest = _decode_long(encoded)
-    if isinstance(write, LongRequest):
+    write: AnyWrite | LongCommand = _decode_long(encoded)
+    if isinstance(write, LongCommand):
         return LoggedCommand(write.database, write.user, decode_arguments(write.encoded_arguments))
     return write
 

@@ -1,4 +1,4 @@
-"""The commands that level 1 has too: there and at level 2, with equal replies."""
+"""The commands of level 1 give equal replies at levels 1 and 2."""
 
 import pytest
 from hypothesis import given

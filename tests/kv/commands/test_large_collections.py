@@ -1,4 +1,4 @@
-"""Commands on many members, or on long ones: they pause, count their work, and mind memory."""
+"""Commands on many members, or on long ones: they pause, count their work, and check memory."""
 
 import tracemalloc
 from functools import cache, partial

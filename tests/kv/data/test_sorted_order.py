@@ -5,14 +5,14 @@ from bisect import bisect_left, insort
 
 import pytest
 
-from quorate.kv.data.sorted_order import Order
+from quorate.kv.data.sorted_order import SortedEntries
 
 
 @pytest.mark.parametrize(("seed", "size"), [*enumerate([0, 1, 1_025, 2_500, 9_000, 9_000])])
 def test_it_changes_like_its_twin_while_a_copy_does_not(seed, size):
     draw = random.Random(seed)
     twin = sorted(draw.randbytes(8) for _ in range(size))
-    order, first = Order(twin), twin.copy()
+    order, first = SortedEntries(twin), twin.copy()
     copy = order.copy()
     for _ in range(40):
         count, start = draw.choice([1, 30, 900, 2_500]), draw.randint(0, len(twin))

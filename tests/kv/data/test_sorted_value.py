@@ -1,4 +1,4 @@
-"""A sorted set beside its twin, a dict that is sorted for each question."""
+"""A sorted set beside its twin, a dict that is sorted for each query."""
 
 from hypothesis import given
 from hypothesis import strategies as st

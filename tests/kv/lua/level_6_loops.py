@@ -1,6 +1,6 @@
 """Loops on every part of the sandbox, with the most rounds that level 6 allows them.
 
-The numbers were found with commit 0a299c1, which is released: they never change.
+The numbers were found with release 0.2.0, so they never change.
 """
 
 LOOPS = {

@@ -35,7 +35,7 @@ class RuleError(ValueError):
 
 
 class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
-    """By default it allows nothing.
+    """A set of permissions. The default selector allows nothing.
 
     Attributes:
         commands: rules in lower case; the first is `+@all` or `-@all`.

@@ -1,4 +1,4 @@
-"""Changes of the users as they stand in the log, from level 4 on. They hold no password."""
+"""Changes of the users as the log holds them, from level 4 on. They hold no password."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -14,9 +14,9 @@ from quorate.protocol.replies import OK, Reply
 
 MAX_USERS = 1_000
 MAX_USER_BYTES = 8 * 1024
-"""Of the name, hashes and rules of one user, and of the rules of one change."""
+"""The limit on the name, hashes and rules of one user together, and on the rules of one change."""
 MAX_RULES = 500
-"""Of one change, for each rule is compared with all before it."""
+"""The limit for one change, because each rule is compared with all rules before it."""
 
 _ADMIN = categories_of("admin")
 _HASH_BYTES = 64
@@ -44,7 +44,7 @@ class SetAdmin(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     """A node gives `default` a password. No client can send this.
 
     Attributes:
-        password: its hash. It is set only if clients need no login so far.
+        password: its hash. It is set only if clients have needed no login so far.
         resets: whether it is set in any case, together with all permissions.
     """
 
@@ -56,7 +56,7 @@ UserChange = SetUser | DeleteUsers | SetAdmin
 
 
 def prepare_rules(arguments: list[bytes]) -> list[bytes]:
-    """Returns the rules of `ACL SETUSER` with hashes for passwords, and each selector as one."""
+    """Returns the rules of `ACL SETUSER` with passwords hashed and each selector in one rule."""
     if (
         sum(map(len, arguments)) > MAX_USER_BYTES
         or sum(max(1, len(each.split())) for each in arguments) > MAX_RULES
@@ -83,7 +83,7 @@ def _join_selectors(arguments: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _shown_rule(rule: bytes) -> str:
-    """Returns a wrong rule up to anything in it that may be a password or a hash."""
+    """Returns an invalid rule for an error, cut before anything that may be a password or hash."""
     found = _inner_password(rule)
     return without_hash(rule[: found.end()] + b"..." if found else rule)
 
@@ -101,8 +101,8 @@ def apply_change(
     """Returns the users after a change, and its reply.
 
     Args:
-        users: before it.
-        change: the change.
+        users: the users before the change.
+        change: what to apply.
         check_name: given by the node that receives the change. It is left out when the entry is
             applied, because nodes of different releases know different commands.
 

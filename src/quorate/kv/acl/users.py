@@ -61,11 +61,11 @@ class DeniedError(CommandError):
 
 
 class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """By default it can neither log in nor run a command.
+    """A user. With the defaults, it can neither log in nor run a command.
 
     Attributes:
         id: a number, as requests carry it.
-        name: by which it logs in.
+        name: the name with which it logs in.
         is_enabled: whether it can log in.
         passwords: their hashes; None if any password will do.
         selectors: a call is allowed if one of them allows its command and all its keys. Rules
@@ -122,8 +122,8 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     Attributes:
         default: the user that cannot be deleted.
         others: in the order of their names.
-        last_id: of the newest user.
-        index: of the entry that changed them last; 0 if none has.
+        last_id: the id of the newest user.
+        index: the index of the entry that last changed the users; 0 if none has.
     """
 
     default: User = _DEFAULT
@@ -142,13 +142,13 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
     @cached_property
     def by_id(self) -> dict[str, User]:
-        """With `ANONYMOUS`, if clients need no login."""
+        """The users by id. It includes `ANONYMOUS` if clients need no login."""
         anonymous = {ANONYMOUS: self.default} if self.is_open else {}
         return {user.id: user for user in self.by_name.values()} | anonymous
 
     @cached_property
     def unrestricted(self) -> set[str]:
-        """The ids of those that may do everything, so that their commands need no check."""
+        """The ids of the users that may do everything. Their commands need no check."""
         return {
             user_id
             for user_id, user in self.by_id.items()

@@ -1,4 +1,4 @@
-"""Commands that have nothing to do with the data, as transactions and scripts execute them."""
+"""`ECHO`, `PING`, `SELECT` and `UNWATCH` inside transactions and scripts. They touch no data."""
 
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

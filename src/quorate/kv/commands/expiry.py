@@ -1,4 +1,4 @@
-"""The commands on the time that keys have left."""
+"""The commands on the time to live of keys."""
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.collection import Collection
@@ -126,7 +126,7 @@ def pexpireat(context: Context, key: bytes, milliseconds: int) -> Reply:
 
 
 def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
-    """Lets a key expire this long after `start_ms`; without that, at this date."""
+    """Lets a key expire `time_ms` after `start_ms`; if that is None, `time_ms` is a Unix time."""
     database, options = context.database, context.options
     if "NX" in options and len(options) > 1:
         raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
@@ -141,7 +141,7 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     if value is None:
         return 0
     old = database.deadline(key)
-    # As in Redis, a key without a deadline lives for ever, which no time is greater than.
+    # As in Redis, a key without a deadline counts as expiring later than any time.
     if (
         ("NX" in options and old is not None)
         or ("XX" in options and old is None)

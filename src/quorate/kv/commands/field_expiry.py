@@ -63,7 +63,7 @@ def _deadline(context: Context, fields: Hash, field: bytes) -> int:
 
 
 def _origin_ms(context: Context) -> int:
-    """Returns the time of `Clock` at which the dates of clients begin."""
+    """Returns the time of `Clock` that corresponds to Unix time 0."""
     return -context.keyspace.clock.shift_ms
 
 

@@ -36,21 +36,21 @@ _INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-in
 _LONGEST_INFINITY: Final = 9
 _CHANGE_STEPS: Final = 7
 _DEADLINE_STEPS: Final = 15
-"""Both are for each field, the second one in a hash with deadlines."""
+"""Both are prices for one field; the second is added in a hash with deadlines."""
 _FLOAT_STEPS: Final = 300
 _SHORT_PAIRS_BYTES: Final = 512
-"""In pairs up to this length together, it is not worth telling names from values."""
+"""If all pairs together are this short, values count as names: separating them is not worth it."""
 
 
 def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
-    """Pays for setting or removing this many fields, with names of this length together."""
+    """Pays for setting or removing this many fields, with names of this total length."""
     steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
     context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
 
 
 def _prepare_pairs(context: Context, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
-    """Pays for setting fields to values, all of this length; refuses them if they would not fit."""
+    """Pays for setting fields; refuses them if they would not fit. `length` is their total size."""
     count, name_bytes = len(pairs) // 2, length
     if length > _SHORT_PAIRS_BYTES:
         name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
@@ -140,14 +140,14 @@ def hlen(context: Context, key: bytes) -> Reply:
     "Removes fields of a hash, and the key with the last one. Answers how many existed.",
     level=2,
 )
-def hdel(context: Context, key: bytes, *doomed: bytes) -> Reply:
+def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
     fields, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
     if not len(fields):
         return 0
-    _pay_for_fields(context, fields, len(doomed), total_length(doomed))
+    _pay_for_fields(context, fields, len(names), total_length(names))
     context.database.prepare_change(key, fields)
     before = len(fields)
-    for part in string_parts(doomed):
+    for part in string_parts(names):
         for field in part:
             if fields.value_at(field, now_ms) is not None:
                 fields.pop(field)
@@ -259,7 +259,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
 
 
 def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
-    """Returns the values of fields, each behind its name if wanted. Uses up the list of names."""
+    """Returns the values of fields, each after its name if `has_names`. Consumes `names`."""
     context.spend_always(lookup_steps(names) + REPLY_STEPS * len(names))
     arguments: list[bytes] = []
     for part in string_parts(names):

@@ -1,7 +1,7 @@
-"""The commands that tell how a value is kept: `OBJECT` and `MEMORY`.
+"""The commands that report how a value is stored: `OBJECT` and `MEMORY`.
 
-Their replies follow from the values alone, so that they are the same on every server. They are
-those of a Redis with default settings, as programs expect them, and not how Quorate keeps values.
+Their replies follow from the values alone, so that they are the same on every node. They describe a
+Redis with default settings, as programs expect, and not how Quorate stores values.
 """
 
 from quorate.kv.data.hash_value import Hash
@@ -15,6 +15,7 @@ from quorate.kv.old_levels.memory_usage import sampled_memory
 from quorate.kv.table.access import ANY
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.subcommands import UNKNOWN, Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import is_integer
@@ -123,10 +124,10 @@ def usage(context: Context, key: bytes, *options: bytes) -> Reply:
     samples = None
     if options:
         if len(options) != 2 or options[0].upper() != b"SAMPLES":
-            raise CommandError("syntax error")
+            raise syntax_error()
         samples = parse_integer(options[1])
         if samples < 0:
-            raise CommandError("syntax error")
+            raise syntax_error()
     if context.level < Since.MAX_MEMORY:
         return sampled_memory(context.database, key, samples)
     return context.database.size_of(key)

@@ -39,12 +39,12 @@ from quorate.slices import in_parts, pause_point
 
 KEYS = Family("generic", "Keys and databases")
 INTERNAL = Family("internal")
-"""What a node itself asks for."""
+"""The reads that a node makes on its own behalf."""
 
 _USUAL_RANGE_BYTES = 256 * 1024
 _LONGEST_TYPE = 16
 _MAX_SORTED_KEYS = 50_000
-"""`KEYS` answers more in the order of `SCAN`, which takes a fraction of the time."""
+"""`KEYS` sorts up to this many keys. More come in the order of `SCAN`, which is far faster."""
 
 _SCANNED_STEPS = 8
 _LISTED_STEPS = 3
@@ -54,11 +54,11 @@ _COPIED_MEMBER_STEPS = 3
 _RENAME_STEPS = 40
 _CLEAR_STEPS = 100
 _DRAWN_KEYS = 1_000
-"""`RANDOMKEY` puts about this many in order."""
+"""`RANDOMKEY` sorts about this many keys."""
 
 
 def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
-    """Returns the keys; many come with pause points between them."""
+    """Returns the keys, with pause points between them if they are many."""
     if len(keys) <= KEYS_PER_PART:
         return keys
     return chain.from_iterable(in_parts(keys, KEYS_PER_PART))
@@ -334,7 +334,7 @@ def keys(context: Context, pattern: bytes) -> Reply:
 
 
 def _ordered(context: Context, groups: list[list[bytes]]) -> list[bytes]:
-    """Returns the keys from some buckets as a reply, in an order that all servers share."""
+    """Returns the keys from some buckets as a reply, in an order that all nodes share."""
     count = sum(map(len, groups))
     is_sorted = count <= _MAX_SORTED_KEYS
     context.spend((_SORTED_STEPS if is_sorted else _ORDERED_STEPS) * count)

@@ -37,7 +37,7 @@ _REWRITE_STEPS: Final = 1
 def _find(
     context: Context, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
 ) -> list[int]:
-    """Returns the positions of `count` matches among `within` elements at one end; 0 means all."""
+    """Returns the positions of `count` matches in the `within` elements at one end; 0 means all."""
     length = len(elements)
     count, within = count or length, min(within or length, length)
     rest = elements.from_end(is_left=is_left)

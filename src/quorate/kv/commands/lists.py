@@ -1,4 +1,4 @@
-"""The commands on the ends and the positions of lists; `list_search` has those that search."""
+"""The commands on the ends and the positions of lists; searches are in `list_search`."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -26,9 +26,9 @@ _command = partial(LISTS.command, level=5, is_raw=True)
 
 _DROP_STEPS: Final = 1
 _COPY_STEPS: Final = 1
-"""Both are for each element."""
+"""Both are prices for one element."""
 REPLACE_STEPS: Final = 30
-"""To build a chunk of a list anew."""
+"""To rebuild a chunk of a list."""
 _SKIPPED_PER_STEP: Final = 256
 """Elements on the way from the nearer end to a position."""
 
@@ -39,7 +39,7 @@ def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> No
 
 
 def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
-    """Returns a range. Pays for the way there, and `steps` for each element."""
+    """Returns a range. Pays for seeking to its start, and `steps` for each element."""
     context.spend_always(_steps_to(elements, start) + steps * (stop - start))
     return elements.between(start, stop)
 
@@ -160,7 +160,7 @@ def lmpop(context: Context, *arguments: bytes) -> Reply:
 def _pop_several(
     context: Context, key: bytes, count: int, *, is_left: bool, other_bytes: int = 0
 ) -> list[bytes] | None:
-    """Returns None if there is no list. `other_bytes` are in the reply beside the elements."""
+    """Returns None if there is no list. `other_bytes` is the size of the rest of the reply."""
     elements = context.collection(key, List)
     if not len(elements):
         return None
@@ -259,7 +259,7 @@ def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
 
 
 def _reach(context: Context, elements: List, index: bytes) -> int | None:
-    """Returns the position of an index and pays for the way there; None if it is out of range."""
+    """Returns the position of an index and pays for seeking to it; None if it is out of range."""
     position = parse_integer(index)
     if not -len(elements) <= position < len(elements):
         return None

@@ -1,7 +1,7 @@
 """What the commands on hashes, sets and sorted sets share: prices, checks and choices of members.
 
-Those that return members leave expired fields out. They pay for finding the members and for their
-places in a reply. The caller checks the size of the reply.
+Functions that return members leave expired fields out. They pay for finding the members and for
+adding them to a reply. The caller checks the size of the reply.
 """
 
 from collections.abc import Sequence
@@ -26,11 +26,11 @@ _ORDER_STEPS: Final = 3
 _DRAW_STEPS: Final = 5
 _RANK_STEPS: Final = 10
 _DRAWS_PER_SORT: Final = 12
-"""A sorted bucket stays so. From level 7 on, a draw pays only this share of sorting one."""
+"""A bucket stays sorted. From level 7 on, a draw pays only this share of sorting one."""
 _CHANGED_PER_STEP: Final = 64
 """Bytes of members that are added or removed: they are hashed several times, copied, compared."""
 _REPEATED_BYTES: Final = 16
-"""The memory of a place in a reply. The data bounds their number only if no member repeats."""
+"""The memory of one item of a reply. If members repeat, the data does not bound their number."""
 
 
 def order_steps(value: Keyed[ValueT]) -> int:
@@ -44,7 +44,7 @@ def lookup_steps(members: list[bytes]) -> int:
 
 
 def checked_length(context: Context, strings: Sequence[bytes]) -> int:
-    """Returns the length of new members and values together; refuses them if one is too long."""
+    """Returns the total length of new members and values; refuses them if one is too long."""
     length, limit = total_length(strings), context.keyspace.max_value_bytes
     if length > limit and any(max(map(len, part)) > limit for part in in_parts(strings)):
         raise context.keyspace.too_long()
@@ -54,7 +54,7 @@ def checked_length(context: Context, strings: Sequence[bytes]) -> int:
 def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: int) -> None:
     """Pays for the bytes of members that are added or removed.
 
-    Their neighbours count too, which are hashed when their bucket is split.
+    Their neighbours count too, because they are hashed when their bucket is split.
     """
     if value.is_hashed:
         length += min(count, BUCKET_KEYS) * value.name_bytes // max(len(value), BUCKET_KEYS)
@@ -64,7 +64,7 @@ def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: 
 def check_additions(
     context: Context, value: Keyed[ValueT], members: Sequence[bytes], length: int
 ) -> None:
-    """Refuses members with this length together if those that are new would not fit."""
+    """Refuses members of this total length if the new ones among them would not fit."""
     growth = value.size_for(len(members), length)
     if not context.keyspace.has_room_for(growth):  # only then is it worth looking for each
         growth = 0
@@ -74,7 +74,7 @@ def check_additions(
 
 
 def check_replacement(context: Context, key: bytes, size: int) -> None:
-    """Refuses a value of this size if it would not fit in the place of what a key holds."""
+    """Refuses a value of this size if it would not fit in place of the key's present value."""
     if not context.keyspace.has_room_for(size):
         size -= context.database.size_of(key) or 0
     context.check_growth(size)
@@ -145,7 +145,7 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
     draws = wanted * length // (length - expired)  # on average, with those of expired fields
     if draws * _RANK_STEPS >= length:
         return _drawn_from(context, all_members(context, value), wanted, are_distinct=count > 0)
-    # Each draw may sort a bucket. Whether it does differs between servers, so it is always paid.
+    # Each draw may sort a bucket. Whether it does differs between nodes, so it is always paid.
     sorting = order_steps(value) * min(draws * BUCKET_KEYS // 2, length) // length
     if context.level >= Since.WORK_CEILING:
         sorting //= _DRAWS_PER_SORT
@@ -156,7 +156,7 @@ def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[b
 def _drawn_from(
     context: Context, members: list[bytes], count: int, *, are_distinct: bool
 ) -> list[bytes]:
-    """Uses up the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
+    """Consumes the list. Distinct members come from a Fisher-Yates shuffle, one step at a time."""
     random = context.random()
     chosen: list[bytes] = []
     for drawn in range(1, count + 1):

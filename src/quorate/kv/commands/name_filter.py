@@ -1,4 +1,4 @@
-"""Chooses the names that a pattern describes, for `KEYS` and the scans, and counts that work."""
+"""Selects the names that match a pattern, for `KEYS` and the scans, and counts that work."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -16,7 +16,7 @@ _COMPILE_STEPS_PER_BYTE = 40
 _CLASS_STEPS = 5_000
 _NAME_STEPS = 2
 _GLOB_FACTOR = 3
-"""`glob_steps` belongs to level 6, and counts too little."""
+"""Level 6 fixes `glob_steps`, which counts too little."""
 
 # The *load* of a name is its length times the weight of the pattern.
 _LOAD_PER_STEP = 128
@@ -27,7 +27,7 @@ _SHORT_TEXT_BYTES = 32
 
 
 class NameFilter:
-    """A pattern. Its plain beginning is compared first, which takes little time for any name.
+    """A pattern. Its literal prefix is compared first, which takes little time for any name.
 
     Names come in groups of a few hundred. The steps do not depend on how they are grouped.
     """
@@ -37,11 +37,11 @@ class NameFilter:
         end = min([place for place in places if place >= 0], default=len(pattern))
         self._start, self.rest = pattern[:end], pattern[end:]
         self._weight = _weight_of(self.rest)
-        # Of the candidates: their number and length, and the length of those too long for one call.
+        # The candidates' number and length, and the length of the ones too long for a single match.
         self._count = self._size = self._long_size = 0
 
     def candidates(self, names: Iterable[bytes]) -> list[bytes]:
-        """Returns the names with the right beginning. The caller pays."""
+        """Returns the names that have the prefix. The caller pays."""
         start, weight = self._start, self._weight
         found = [name for name in names if name.startswith(start)] if start else [*names]
         size = sum(map(len, found))  # now, while they are in the processor's cache
@@ -51,7 +51,7 @@ class NameFilter:
         return found
 
     def narrow(self, context: Context, groups: list[list[bytes]]) -> None:
-        """Removes the candidates that the pattern does not describe."""
+        """Removes the candidates that do not match the pattern."""
         if self.rest == b"*":
             return
         compiled = self._pay(context) if context.level >= Since.WORK_CEILING else None
@@ -74,7 +74,7 @@ class NameFilter:
                     group.append(name)
 
     def _pay(self, context: Context) -> Matcher | None:
-        """Pays for the cheaper way. Returns the regular expression if that is the one."""
+        """Pays for the cheaper way to match. Returns a regular expression if that is cheaper."""
         rest = self.rest
         plain_steps = _GLOB_FACTOR * steps_to_match(rest, self._count, self._size)
         if len(rest) <= _LONGEST_COMPILED:

@@ -1,6 +1,6 @@
 """`HSCAN`, `SSCAN` and `ZSCAN`, and the arguments that they share with `SCAN`.
 
-A cursor is a position in the order of a `HashedDict`, so it is valid on every server.
+A cursor is a position in the order of a `HashedDict`, so it is valid on every node.
 """
 
 from collections.abc import Callable
@@ -51,7 +51,7 @@ def check_count(count: int) -> int:
 def scan_pages(
     context: Context, cursor: int, count: int, pattern: bytes, read_page: ReadPage
 ) -> Reply:
-    """Looks at about `count` names; at fewer if they are long, or the work or reply would fail."""
+    """Scans about `count` names; fewer if they are long, or work or reply would pass a limit."""
     caps.check_scan_pattern(context, pattern)
     page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
     count = caps.scan_count(context, count, page_names)
@@ -71,7 +71,7 @@ def scan_pages(
 
 
 def matching(context: Context, pattern: bytes, names: list[bytes]) -> list[bytes]:
-    """Returns those names of a page that a pattern describes."""
+    """Returns the names of a page that match a pattern."""
     if pattern == b"*":
         return names
     name_filter = NameFilter(pattern)
@@ -90,9 +90,9 @@ def scan_members(
     """Executes a scan of a collection.
 
     Args:
-        context: of the command.
-        key: of the collection.
-        kind: of the collection.
+        context: the command's context.
+        key: the key that holds the collection.
+        kind: the class of the collection.
         arguments: the cursor and the options.
         as_text: formats the value that follows each member; None for no values.
     """

@@ -46,8 +46,8 @@ def _members(context: Context, value: Keyed[Any]) -> list[bytes]:
     return value.names()
 
 
-def _those_in(value: Keyed[Any], members: list[bytes]) -> list[bytes]:
-    """Returns those members that a set has. Uses up the list."""
+def _members_in(value: Keyed[Any], members: list[bytes]) -> list[bytes]:
+    """Returns the members that are in a set. Consumes the list."""
     found: list[bytes] = []
     for part in string_parts(members):
         found += [member for member in part if value.get(member)]
@@ -58,7 +58,7 @@ def _those_in(value: Keyed[Any], members: list[bytes]) -> list[bytes]:
 def _in_all(
     context: Context, members: list[bytes], sets: Inputs, numbers: list[int]
 ) -> list[bytes]:
-    """Returns those members of the first of these sets that each of the others has."""
+    """Returns the members of the first of these sets that are also in all the others."""
     for position in range(1, len(numbers)):
         if not members:
             break
@@ -66,7 +66,7 @@ def _in_all(
         value = sets.at(number)
         if context.level < Since.WORK_CEILING or sets.keys[number] != sets.keys[numbers[0]]:
             context.spend_always(lookup_steps(members))
-            members = _those_in(value, members)
+            members = _members_in(value, members)
     return members
 
 
@@ -109,7 +109,7 @@ def _difference(context: Context, sets: Inputs) -> list[bytes]:
     assert isinstance(left, Set)
     try:
         _subtract(context, left, sets)
-        return _those_in(left, members)
+        return _members_in(left, members)
     finally:
         left.release()  # an error would drop both without a pause
         release(members)
@@ -119,14 +119,14 @@ def _subtract(context: Context, left: Set, sets: Inputs) -> None:
     for number in range(1, len(sets.keys)):  # each costs as much as the smaller side
         other = sets.at(number)
         if len(other) < len(left):
-            doomed = _members(context, other)
+            removed = _members(context, other)
         else:
             context.spend_always(LOOKUP_STEPS * len(left) + left.name_bytes // HASHED_PER_STEP)
-            doomed = [member for piece in left.pieces() for member in piece if other.get(member)]
-        for part in string_parts(doomed):
+            removed = [member for piece in left.pieces() for member in piece if other.get(member)]
+        for part in string_parts(removed):
             for member in part:
                 left.pop(member)
-        release(doomed)
+        release(removed)
 
 
 def _reply(context: Context, members: list[bytes]) -> Reply:

@@ -15,7 +15,7 @@ from quorate.slices import pause_point
 KEY_STEPS: Final = 30
 """To find a set and unpack it."""
 _MAX_UNPACKED: Final = 1_024
-"""Further small sets are unpacked anew for each use, because that multiplies their memory."""
+"""Further small sets are unpacked again for each use, because unpacking multiplies their memory."""
 _UNCHECKED_BYTES: Final = 1024 * 1024
 
 
@@ -23,13 +23,13 @@ class Inputs:
     """Sets by their number among the keys. A key that does not exist holds an empty one.
 
     Args:
-        context: of the command, which has paid `KEY_STEPS` for each key.
-        keys: of the sets.
+        context: the command's context. The command has paid `KEY_STEPS` for each key.
+        keys: the keys that hold the sets.
         may_be_sorted: whether sorted sets are accepted too.
         destination: the key for the result; None if the result is the reply.
 
     Attributes:
-        keys: of the sets.
+        keys: the keys that hold the sets.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Inputs:
         return self._find(self.keys[number])
 
     def smallest_first(self) -> list[int]:
-        """Returns the numbers of the sets."""
+        """Returns the numbers of the sets, ordered by size."""
         return sorted_in_parts(range(len(self.keys)), self._lengths.__getitem__)
 
     def count_taken(self, value: Keyed[Any], count: int) -> None:

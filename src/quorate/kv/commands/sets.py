@@ -1,4 +1,4 @@
-"""The commands on members of sets. Those that combine sets are in `set_algebra`."""
+"""The commands on members of sets. Unions and the like are in `set_algebra`."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -30,7 +30,7 @@ _command = partial(SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 7
 _RANKED_STEPS: Final = 4
-"""To remove a member of a set from which members are drawn, beside `_CHANGE_STEPS`."""
+"""Added to `_CHANGE_STEPS` for removing a member that was drawn at random."""
 
 
 def _has_all(value: Set, members: Sequence[bytes]) -> bool:

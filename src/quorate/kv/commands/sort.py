@@ -1,6 +1,6 @@
 """`SORT`: the members of a list, set or sorted set, ordered by themselves or by other keys.
 
-`ALPHA` compares bytes. Redis asks its locale, which could differ between nodes.
+`ALPHA` compares bytes. Redis uses its locale, which could differ between nodes.
 """
 
 from collections.abc import Sequence
@@ -19,8 +19,8 @@ from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError
+from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.parts import release, sorted_in_parts
-from quorate.kv.string_parts import copy_string, frozen
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP
@@ -57,12 +57,12 @@ _FURTHER_UNPACK_STEPS: Final = 10
 _PATTERN_STEPS: Final = 20
 
 _PART_MEMBERS: Final = 256
-_PLACE_BYTES: Final = 16
+_REPLY_ITEM_BYTES: Final = 16
 _SHARED_BYTES: Final = 32
 _COPIED_PER_PAUSE: Final = 256 * 1024
 
 _Copies = dict[tuple[bytes, bytes], bytes]
-"""Values by key and field. One that many members name is copied only once."""
+"""Values by key and field. A value that many members refer to is copied only once."""
 
 
 @_command(
@@ -90,7 +90,7 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     context.spend_always(REPLY_STEPS * len(members) * len(patterns))
     context.spend((_FURTHER_RESULT_STEPS * len(members) + _PATTERN_STEPS) * len(patterns))
     if context.level >= Since.REPLY_LIMIT:
-        _check_places(context, len(members) * (len(patterns) - 1), options.destination)
+        _check_result_count(context, len(members) * (len(patterns) - 1), options.destination)
     results, size = _results(context, members, patterns)
     release(members)
     if options.destination is None:
@@ -104,10 +104,10 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     return len(results)
 
 
-def _check_places(context: Context, count: int, destination: bytes | None) -> None:
+def _check_result_count(context: Context, count: int, destination: bytes | None) -> None:
     """Refuses too many results beyond one for each member, before they take up memory."""
     if destination is None:
-        context.check_reply(_PLACE_BYTES * count)
+        context.check_reply(_REPLY_ITEM_BYTES * count)
     else:
         check_replacement(context, destination, List.member_bytes * count)
 
@@ -115,7 +115,7 @@ def _check_places(context: Context, count: int, destination: bytes | None) -> No
 def _results(
     context: Context, members: list[bytes], patterns: list[bytes]
 ) -> tuple[list[bytes | None], int]:
-    """Returns what each pattern names for each member, and the length of all that."""
+    """Returns what each pattern names for each member, and the total length of the results."""
     width, size = len(patterns), 0
     results: list[bytes | None] = []
     for some in in_parts(range(len(members) * width)):
@@ -170,7 +170,7 @@ def _select(context: Context, key: bytes, options: SortOptions) -> list[bytes]:
 
 
 def _within(members: list[bytes], start: int, stop: int) -> list[bytes]:
-    """Returns `members[start:stop]`. Like the functions that sort, it uses up the list."""
+    """Returns `members[start:stop]`. Like the functions that sort, it consumes the list."""
     if stop - start == len(members):
         return members
     chosen: list[bytes] = []

@@ -10,15 +10,15 @@ from quorate.slices import pause_point
 
 
 class SortOptions:
-    """Parses the arguments after the key. Of a repeated option the last counts, but for `GET`.
+    """Parses the arguments after the key. If an option other than `GET` repeats, the last counts.
 
     Attributes:
         by: the pattern of the weights, with a `*`; None if members are their own weights.
         is_unsorted: whether a `BY` had no `*`.
         gets: the patterns of `GET`.
-        offset: of `LIMIT`.
-        count: of `LIMIT`; negative for all.
-        destination: of `STORE`.
+        offset: the first argument of `LIMIT`.
+        count: the second argument of `LIMIT`; negative for all.
+        destination: the key after `STORE`.
     """
 
     def __init__(self, arguments: Sequence[bytes], *, may_store: bool) -> None:

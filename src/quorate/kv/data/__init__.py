@@ -1,1 +1,1 @@
-"""Databases, keys and values in memory, with snapshots and undo. They know no command."""
+"""Databases, keys and values in memory, with snapshots and undo. Nothing here knows commands."""

@@ -5,22 +5,22 @@ NEVER = 2**63
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:
-    """Returns a time as a date for clients, which take no integer of more than 64 bits."""
+    """Returns a time as a Unix time for clients, which accept no integer of more than 64 bits."""
     return min(time_ms + shift_ms, NEVER - 1)
 
 
 class Clock:
     """The time by which keys expire, in milliseconds.
 
-    All deadlines are kept in this time, which never goes back. A date from a client or for a client
-    differs from it by `shift_ms`, once an operator has corrected the cluster's date.
+    All deadlines are kept in this time, which never goes back. Once an operator has corrected the
+    cluster's Unix time, the Unix time that clients see differs from it by `shift_ms`.
 
     Attributes:
-        index: of the entry being applied; 0 at level 1.
-        now_ms: that of the entry being applied.
+        index: the index of the entry being applied; 0 at level 1.
+        now_ms: the time of the entry being applied.
         next_ms: no key expires before it; `NEVER` if none does.
-        shift_ms: the date that clients see, minus this time.
-        shifted_index: of the entry that has set `shift_ms`; 0 if none has.
+        shift_ms: the Unix time that clients see, minus this time.
+        shifted_index: the index of the entry that has set `shift_ms`; 0 if none has.
     """
 
     __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
@@ -33,9 +33,9 @@ class Clock:
         self.shifted_index = 0
 
     def time_of(self, date_ms: int) -> int:
-        """Returns the time of a client's date; at least 1, because 0 stands for no deadline."""
+        """Converts a client's Unix time. The result is at least 1, because 0 means no deadline."""
         return max(1, date_ms - self.shift_ms)
 
     def date_of(self, time_ms: int) -> int:
-        """Returns a time as a date for clients."""
+        """Converts a time to a Unix time for clients."""
         return shifted(time_ms, self.shift_ms)

@@ -1,4 +1,4 @@
-"""What lists, hashes, sets and sorted sets have in common, as a database needs it.
+"""What lists, hashes, sets and sorted sets have in common, as far as a database needs it.
 
 A collection changes in place. Snapshots walk over it and its memory is freed in steps, so that no
 command waits for a million members. Whatever it returns follows from the commands that made it,
@@ -18,7 +18,7 @@ ENCODED_MEMBER_BYTES: Final = 12
 
 MAX_PACKED_MEMBERS: Final = 32
 MAX_PACKED_BYTES: Final = 1024
-"""A collection up to both is kept as one string (`values.Packed`). They belong to level 5."""
+"""A collection within both limits is kept as one string (`values.Packed`). Level 5 fixes them."""
 _USE_STEPS: Final = 8
 
 Parts = Iterator[tuple[object, int]]
@@ -33,16 +33,16 @@ def total_length(elements: Sequence[bytes]) -> int:
 
 
 class Collection:
-    """The base of all four.
+    """The base class of lists, hashes, sets and sorted sets.
 
     Attributes:
         type_name: as Redis names it.
-        member_bytes: measured memory of a member, without its own bytes. It belongs to level 5.
+        member_bytes: measured memory of a member, without its own bytes. Level 5 fixes it.
         content_bytes: the length of all members and their values.
         counted_bytes: what its database has counted for it.
         counted_deadline_ms: the `next_deadline_ms` that its database knows; 0 for none.
-        kept_bytes: the computed memory of what has left it while it recorded, and is kept for
-            `undo`. The journal reads and resets it.
+        kept_bytes: the computed memory of the members that it has removed while recording, and
+            keeps for `undo`. The journal reads and resets it.
     """
 
     type_name: ClassVar[str] = ""
@@ -59,11 +59,11 @@ class Collection:
 
     @property
     def size(self) -> int:
-        """Its computed memory in bytes, which is the same on every server."""
+        """Its computed memory in bytes, which is the same on every node."""
         return self.size_for(len(self), self.content_bytes)
 
     def size_for(self, count: int, content_bytes: int) -> int:
-        """Returns the computed memory of this many members, with this length together."""
+        """Returns the computed memory of this many members, with this total length."""
         return content_bytes + self.member_bytes * count
 
     def use_steps(self) -> int:
@@ -93,7 +93,7 @@ class Collection:
         raise NotImplementedError
 
     def copy(self) -> "Collection":
-        """Returns an equal one that changes by itself."""
+        """Returns an independent copy."""
         raise NotImplementedError
 
     def begin_recording(self) -> None:
@@ -101,14 +101,14 @@ class Collection:
         raise NotImplementedError
 
     def undo(self) -> None:
-        """Takes back the recorded changes. A walk goes on."""
+        """Reverts the recorded changes. A walk can continue."""
         raise NotImplementedError
 
     def end_recording(self) -> None:
         raise NotImplementedError
 
     def walk(self) -> Parts:
-        """Returns the content as of now, while it changes. Only the newest walk goes on."""
+        """Returns the content as of now, even if it changes. Only the newest walk continues."""
         raise NotImplementedError
 
     def restore(self, part: object) -> None:
@@ -128,5 +128,5 @@ class Collection:
         raise NotImplementedError
 
     def free(self, count: int) -> bool:
-        """Frees about `count` members; returns whether there are more. Only a walk may go on."""
+        """Frees about `count` members; returns whether there are more. Only a walk may continue."""
         raise NotImplementedError

@@ -1,7 +1,7 @@
 """The keys of one database, with their values and their times to live.
 
 A key whose deadline has passed is gone for every command at once. Its memory is freed later, some
-keys with each entry of the log (`free_expired`). That is part of the replicated state: every server
+keys with each entry of the log (`free_expired`). That is part of the replicated state: every node
 frees the same keys with the same entry, so all of them have the same keys in the same order.
 """
 
@@ -33,23 +33,23 @@ from quorate.kv.data.values import (
     Value,
     with_deadline,
 )
-from quorate.kv.string_parts import copy_string
+from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
 _TIME_BYTES = 8
 _DRAWS = 5
 _SAMPLES = 16
 _SEARCHED = 3_000
-"""A random key is drawn this often, and then searched among this many neighbours."""
+"""A random key is drawn `_DRAWS` times, and then searched among this many neighbours."""
 
 LAST_EXPIRED = 10_000
-"""Of more keys that expire together, this many are freed at leisure; see `values.Leftovers`."""
+"""Of a larger number of keys that expire together, this many are freed slowly (`Leftovers`)."""
 
 MAX_FREED_AT_ONCE: Final = 1_000
 """A removed collection with more members is freed in steps."""
 
 MAX_SCANNED_BYTES = 1024 * 1024
-"""A scan ends with the key that reaches this, for others wait meanwhile."""
+"""A scan ends with the key that reaches this, because other commands wait meanwhile."""
 
 
 def _due(time_ms: int) -> bytes:
@@ -65,13 +65,13 @@ class Database:
     """Values by key.
 
     Args:
-        clock: of all databases of a server.
-        ledger: of all databases of a server.
-        journal: of all databases of a server.
+        clock: shared by all databases.
+        ledger: shared by all databases.
+        journal: shared by all databases.
 
     Attributes:
         changes: when its keys changed last.
-        size: the computed memory of all keys in bytes (`packing`), with those not freed yet.
+        size: the computed memory of all keys in bytes (`packing`), including expired ones.
     """
 
     __slots__ = (
@@ -99,7 +99,7 @@ class Database:
         self._ledger = ledger
         self._walk: ReferenceType[DatabaseWalk] | None = None
         self._walks = 0
-        # Time and key as one string, which takes less memory than a tuple and never occupies the
+        # Time and key as one string, which takes less memory than a tuple and is ignored by the
         # garbage collector.
         self._deadlines: SortedList[bytes] = SortedList()
         self._field_deadlines: SortedList[bytes] = SortedList()  # the first one of each hash
@@ -191,7 +191,7 @@ class Database:
         if old is not None:
             self._uncount(key, old, value)
         if self._walk is not None and isinstance(value, Collection) and not value.counted_bytes:
-            self._let_go(value)  # it is new
+            self._exclude_from_walk(value)  # it is new
         kept: Kept = pack(value) if isinstance(value, Collection) else value
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
@@ -227,13 +227,13 @@ class Database:
         return existed
 
     def _forget(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
-        """Removes what is known of a value that was removed."""
+        """Removes the deadlines and the counted memory of a removed value."""
         if type(old) is Expiring:
             self._deadlines.remove(_due(old.deadline_ms) + key)
         self._uncount(key, old, used_again)
 
     def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
-        """Does all that `_forget` does but for the deadline of the key."""
+        """Does what `_forget` does, but keeps the deadline of the key."""
         self._grow(-size_of(key, old))
         value = old.value if type(old) is Expiring else old
         if not isinstance(value, Collection):
@@ -292,7 +292,7 @@ class Database:
     def growing(self, key: bytes, length: int, parts: list[tuple[int, int]]) -> Growing:
         """Returns the string in a key, filled up with zeros to this length. It may pause.
 
-        The parts, each from one position to before another, may be overwritten in place.
+        The parts, each from one position up to another, exclusive, may be overwritten in place.
         """
         growing = self._growing(key, parts)
         if length > len(growing):
@@ -331,21 +331,21 @@ class Database:
     def move(self, key: bytes, to: "Database") -> None:
         """Moves an existing key to another database, which does not have it."""
         value, deadline_ms, is_original = self._take_out(key)
-        # Whether a string is copied differs between servers, so it always counts.
+        # Whether a string is copied differs between nodes, so it always counts.
         if is_original and isinstance(value, String):
             self._journal.kept_bytes += len(value)
             is_original = False
-        if isinstance(value, Growing):  # the databases count their walks by themselves
+        if isinstance(value, Growing):  # each database counts its own walks
             value = copy_string(value)
-        to._let_go(value)  # noqa: SLF001 - of this class
+        to._exclude_from_walk(value)  # noqa: SLF001 - of this class
         to._put_in(key, value, deadline_ms, is_original=is_original)  # noqa: SLF001
 
     def _take_out(self, key: bytes) -> tuple[Value, int | None, bool]:
-        """Removes an existing key. Returns its value, its deadline, and if it is an original."""
+        """Removes an existing key. Returns value, deadline, and whether it is an original."""
         value, deadline_ms = self.get(key), self.deadline(key)
         assert value is not None
         self.prepare_change(key, value)
-        self._let_go(value)
+        self._exclude_from_walk(value)
         old = self._values.pop(key)
         assert old is not None
         self._forget(key, old, value)
@@ -363,9 +363,9 @@ class Database:
         if is_original:
             self._records().originals.add(key)
 
-    def _let_go(self, value: Value) -> None:
+    def _exclude_from_walk(self, value: Value) -> None:
         if self._walk is not None and (walk := self._walk()) is not None:
-            walk.let_go(value)
+            walk.exclude(value)
 
     def _note_change(self, key: bytes) -> None:
         if self._journal.is_open:
@@ -377,10 +377,10 @@ class Database:
         self.changes = Changes(self._clock.index)
 
     def has_changed(self, key: bytes, *, since: int) -> bool:
-        """Whether a key, or one that shares its place in `changes`, has changed after an entry.
+        """Whether a key, or another key in its slot of `changes`, has changed after an entry.
 
-        That a key has expired is no change. That a field has is one, until it is freed. A
-        correction of the date changes the keys that have deadlines.
+        The expiry of a key is no change. The expiry of a field is a change until the field is
+        freed. A correction of the Unix time changes all keys that have deadlines.
         """
         if since < self._clock.shifted_index and self._has_deadlines(key):
             return True
@@ -436,7 +436,7 @@ class Database:
                 self._ledger.free_later(value, value.counted_bytes)
 
     def restore_recorded(self) -> None:
-        """Gives the removed keys what they held."""
+        """Restores the old values of the removed keys."""
         for number, (key, stored) in enumerate(self._records().stored.items()):
             if number % RECORDS_PER_PAUSE == 0:
                 pause_point()
@@ -453,7 +453,7 @@ class Database:
     # ------------------------------------------------------------------ all keys
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Returns about `count` keys, and the cursor with which to go on; 0 at the end.
+        """Returns about `count` keys, and the next cursor; 0 at the end.
 
         A scan from 0 to 0 returns every key that existed all the time.
         """
@@ -469,7 +469,7 @@ class Database:
         return 0, found
 
     def buckets(self) -> Iterator[Iterable[bytes]]:
-        """Yields all keys in groups that differ between servers, with those not freed yet."""
+        """Yields all keys in groups that differ between nodes, including expired ones."""
         return self._values.buckets()
 
     @property
@@ -478,7 +478,7 @@ class Database:
         return len(self._values), self._values.key_bytes
 
     def existing(self, keys: list[bytes]) -> list[bytes]:
-        """Returns those keys of `buckets` that have not expired."""
+        """Returns the keys from `buckets` that have not expired."""
         if self._expired or self._field_deadlines:
             return [key for key in keys if self.size_of(key) is not None]
         return keys
@@ -548,7 +548,7 @@ class Database:
     def free(self, count: int) -> bool:
         """Frees the memory of about `count` keys of a dropped database; returns if there is more.
 
-        Only walks that have begun may go on. `size` falls, and that of the ledger stays.
+        Only walks that have begun may continue. `size` falls, but the ledger's size does not.
         """
         for deadlines in (self._deadlines, self._field_deadlines):
             if deadlines:

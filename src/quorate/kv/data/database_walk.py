@@ -19,25 +19,25 @@ class DatabaseWalk:
     def __init__(self, keys: Walk[Stored]) -> None:
         self._keys = keys
         self._kept: dict[int, tuple[Collection, Parts]] = {}  # by its id
-        # Ids alone, so that the values can be freed. The walk keeps its own values alive until it
-        # comes to them, so none of these can get such an id.
-        self._let_go: set[int] = set()
+        # Only ids, so that the values can be freed. The walk keeps its own values alive until it
+        # reaches them, so none of those can get one of these ids.
+        self._excluded: set[int] = set()
 
     def keep(self, key: bytes, value: Value) -> None:
-        """Keeps a value that is about to change, if the walk has not come to its key yet."""
+        """Keeps a value that is about to change, if the walk has not reached its key yet."""
         if not isinstance(value, Collection) or value.is_small or self._keys.has_passed(key):
             return
-        if id(value) not in self._kept and id(value) not in self._let_go:
+        if id(value) not in self._kept and id(value) not in self._excluded:
             self._kept[id(value)] = value, value.walk()
 
-    def let_go(self, value: Value) -> None:
+    def exclude(self, value: Value) -> None:
         """Notes that a value is new or gets another key, under which it is no part of the walk.
 
-        The walk keeps it as it is under an old key, or has come to that already. Strings and
+        If it had an old key, the walk has kept it under that key or has passed the key. Strings and
         packed values need no note, because they are never kept.
         """
         if isinstance(value, Collection) and not value.is_small:
-            self._let_go.add(id(value))
+            self._excluded.add(id(value))
 
     def __iter__(self) -> Iterator[list[Item]]:
         return self

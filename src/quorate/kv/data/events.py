@@ -16,14 +16,14 @@ class Event(msgspec.Struct, frozen=True, gc=False):
 
 
 class Change(Event, frozen=True):
-    """An event that reports a change of the state, as `acl.users.UsersChanged` does too.
+    """An event that reports a change of the replicated state, such as `acl.users.UsersChanged`.
 
     In a script or transaction it is held until the end, and dropped if that is undone.
     """
 
 
 class SettingsChanged(Change, frozen=True):
-    """Has those settings of the cluster by which a node acts on its own; see `Keyspace`."""
+    """Carries the cluster's settings that a node acts on; see `Keyspace`."""
 
     compare_period_s: int
 

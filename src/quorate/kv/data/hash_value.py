@@ -17,11 +17,11 @@ from quorate.kv.data.sorted_value import SortedSet, score_of
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
 _DEADLINES_STEPS: Final = 30
-"""Its database sorts the hash anew among those with deadlines."""
+"""For sorting the hash again among the database's hashes with deadlines."""
 
 
 class Hash(Keyed[bytes]):
-    """Its parts are as at level 2: a map, or an array of a map. Those of the deadlines follow.
+    """Its parts are as at level 2: a map, or an array of a map. The deadlines' parts follow.
 
     Attributes:
         deadlines: in milliseconds, by field; None if no field has one. Read-only.

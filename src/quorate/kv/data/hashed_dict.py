@@ -1,16 +1,17 @@
 """A dict whose order follows from its keys alone, with snapshots that walk while it changes.
 
-Keys stand in *buckets* by the first bits of a fixed hash (extendible hashing). A bucket that grows
-beyond `BUCKET_KEYS` is split in two, and a directory leads from the first bits to the bucket. So:
+Keys are grouped in *buckets* by the first bits of a fixed hash (extendible hashing). A bucket that
+grows beyond `BUCKET_KEYS` is split in two, and a directory leads from the first bits to the bucket.
+So:
 
-* The order is the same on every server, whatever was set and removed before, and after a restore.
+* The order is the same on every node, whatever was set and removed before, and after a restore.
   A position in it is a number that stays valid while keys come and go: the cursor of `SCAN`.
 * No step takes long, with any number of keys. Nothing moves a million keys at once, as a dict does
   when it grows. Two neighbours with few keys become one bucket again.
-* A snapshot walks from bucket to bucket. A bucket that changes before the walk has come to it is
+* A snapshot walks from bucket to bucket. A bucket that changes before the walk has reached it is
   copied first.
 
-The hash protects from nothing: keys can be made that all fall into one bucket, which then behaves
+The hash is not cryptographic: keys can be crafted that all fall into one bucket, which then behaves
 like one dict.
 """
 
@@ -32,7 +33,7 @@ MERGED_KEYS = 64
 """Two halves with no more keys than this become one bucket again."""
 
 END = 2**32
-"""The position behind all keys."""
+"""The position after all keys."""
 
 _HASH_BITS = 32
 _POPS_PER_MERGE = 16
@@ -85,7 +86,7 @@ class HashedDict(Generic[ValueT]):
         self.key_bytes = length_of_few(self._directory[0])
 
     def copy(self) -> Self:
-        """Returns an equal one that changes by itself."""
+        """Returns an independent copy."""
         copy = type(self)()
         copy._directory = []  # noqa: SLF001 - of this class
         while (place := len(copy._directory)) < len(self._directory):  # noqa: SLF001
@@ -123,7 +124,7 @@ class HashedDict(Generic[ValueT]):
         return self.set_by_hash(crc32(key), key, value)
 
     def set_by_hash(self, key_hash: int, key: bytes, value: ValueT) -> ValueT | None:
-        """Does the same for a key of which the hash is known."""
+        """Does what `set` does, for a key with a known hash."""
         place = key_hash >> self._shift
         bucket = self._directory[place]
         if self._walk is not None:
@@ -232,7 +233,7 @@ class HashedDict(Generic[ValueT]):
     # ------------------------------------------------------------------ in order
 
     def items(self, start: int = 0, end: int = END) -> Iterator[tuple[int, bytes, ValueT]]:
-        """Yields hashes, keys and values in order, from one position to before another.
+        """Yields hashes, keys and values in order, from one position up to another, exclusive.
 
         Nothing may change meanwhile.
         """
@@ -292,10 +293,10 @@ class HashedDict(Generic[ValueT]):
     def take(self, count: int) -> list[tuple[bytes, ValueT]]:
         """Removes up to `count` keys and returns them with their values; none at the end.
 
-        There are fewer towards the end: memory goes back to the system in large pieces, most of
-        which hold something until the last few thousand keys go.
+        It takes fewer towards the end. Memory returns to the system in large pieces, and most of
+        them become free only with the last few thousand keys.
 
-        Afterwards nothing but a walk that has begun may use this object in any other way.
+        Afterwards only `take` and a walk that has begun may use this object.
         """
         count = min(count, max(self._length // _TAKES_TO_THE_END, LAST_TAKEN))
         taken: list[tuple[bytes, ValueT]] = []
@@ -334,14 +335,14 @@ class HashedDict(Generic[ValueT]):
     def walk(self) -> "Walk[ValueT]":
         """Returns the whole content as of now, in order, as an iterator over dicts.
 
-        The dict may change meanwhile. Only the newest walk goes on; dropping it ends it.
+        The dict may change meanwhile. Only the newest walk continues; dropping it ends it.
         """
         walk = Walk(self)
         self._walk = ref(walk)
         return walk
 
     def _copy_for_walk(self, place: int) -> None:
-        """Gives a bucket that is about to change to the walk, if that has not come to it yet."""
+        """Gives a bucket that is about to change to the walk, unless the walk has passed it."""
         walk = None if self._walk is None else self._walk()
         if walk is None:
             self._walk = None

@@ -1,8 +1,8 @@
 """What a script or transaction has changed, so that it can be undone if it reaches a limit.
 
-Only what is needed to get the *originals* back is recorded, the values from before the recording:
-what a key held, the old values of single members, the bytes that were overwritten. Values that were
-made meanwhile are not recorded, and are freed as always. So the records do not grow when one key is
+The *originals* are the values from before the recording. Only what restores them is recorded: what
+a key held, the old values of single members, the bytes that were overwritten. Values that were made
+meanwhile are not recorded, and are freed as always. So the records do not grow when one key is
 written again and again.
 """
 
@@ -26,7 +26,7 @@ from quorate.kv.data.values import (
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
-"""The computed memory of a record, without its key or bytes. It belongs to level 7."""
+"""The computed memory of a record, without its key or bytes. Level 7 fixes it."""
 RECORDS_PER_PAUSE: Final = 128
 _SHORT_BYTES: Final = 256
 """A string up to this length is recorded whole, as a packed collection is."""
@@ -88,7 +88,7 @@ class Journal:
         is_open: whether changes are recorded.
         kept_bytes: the computed memory of the records, and of what only they keep alive. It counts
             against `maxmemory`, so it follows from commands and content alone.
-        databases: those that have recorded keys.
+        databases: the databases that have recorded keys.
         removed: large originals that are to be freed unless they come back.
     """
 
@@ -135,7 +135,7 @@ class Journal:
         self.kept_bytes += old.size
 
     def undo(self) -> None:
-        """Gives all keys their old values. These leave their keys first, for some have moved."""
+        """Gives all keys their old values. All values leave their keys first: some have moved."""
         for database in self.databases:
             database.remove_recorded()
         for value in self._changed.values():
@@ -174,13 +174,13 @@ class KeyRecords:
     Methods that add a record take the database's present `Changes`.
 
     Args:
-        journal: of all databases.
-        values: of the database.
-        changes: of the database, at its first change.
+        journal: shared by all databases.
+        values: the database's values.
+        changes: the database's `Changes` at its first change.
 
     Attributes:
         stored: what each changed key held.
-        originals: those of them that still hold an original that is neither short nor packed.
+        originals: the changed keys that still hold an original that is neither short nor packed.
     """
 
     def __init__(self, journal: Journal, values: HashedDict[Stored], changes: Changes) -> None:
@@ -215,7 +215,7 @@ class KeyRecords:
         self._journal.kept_bytes += size
 
     def add_place(self, key: bytes, changes: Changes) -> None:
-        """Records only when the place of a key in `changes` has changed last."""
+        """Records only the index that `changes` has for the slot of a key."""
         place = crc32(key) >> CHANGE_SHIFT
         # Undo drops the `Changes` of a later swap as a whole.
         if changes is self._changes and place not in self._places:
@@ -237,7 +237,7 @@ class KeyRecords:
         if isinstance(value, Collection):
             if value is original and not value.is_small:
                 return value
-        # Which strings are one object differs between servers; which are equal does not.
+        # Which strings are one object differs between nodes; which are equal does not.
         elif value is original or (isinstance(original, String) and value == original):
             return original
         self._release(key)
@@ -259,7 +259,7 @@ class KeyRecords:
             self._journal.kept_bytes += len(value)
 
     def restore_changes(self) -> None:
-        """Gives the recorded places their old indices."""
+        """Restores the old indices of the recorded slots."""
         indices = self._changes.of_some
         for place, index in self._places.items():
             if index is None:

@@ -1,8 +1,7 @@
 """A collection of distinct members with a value for each: the base of hashes, sets, sorted sets.
 
 It begins as a dict, in the order in which members were added. Beyond `MAX_LISTED` members it
-becomes a `HashedDict`, in the order of that, and never a dict again. Snapshots keep both order and
-form.
+becomes a `HashedDict` for good, and has that order. Snapshots keep both order and form.
 """
 
 from collections.abc import Iterable, Iterator
@@ -87,7 +86,7 @@ class Keyed(Collection, Generic[ValueT]):
             self.kept_bytes += self.member_bytes + len(member) + _length(old)
 
     def pieces(self) -> Iterable[dict[bytes, ValueT]]:
-        """Returns all members with pause points, in an order that may differ between servers."""
+        """Returns all members with pause points, in an order that may differ between nodes."""
         members = self.members
         if isinstance(members, HashedDict):
             return _pieces(members.buckets())
@@ -211,7 +210,7 @@ class Keyed(Collection, Generic[ValueT]):
 
 
 def _pieces(buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
-    """Yields the buckets, and the members of those with long ones singly."""
+    """Yields the buckets; a bucket with long members is yielded one member at a time."""
     for bucket in buckets:
         if length_of_few(bucket) <= PART_STRING_BYTES:
             yield bucket

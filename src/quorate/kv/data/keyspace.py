@@ -18,30 +18,30 @@ from quorate.slices import pause_point
 DATABASES: Final = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
-"""The longest value from level 2 on. Each server refuses shorter ones as it is configured."""
+"""The longest value from level 2 on. A node can be configured with a lower limit."""
 
 DEFAULT_COMPARE_PERIOD_S: Final = 3600
 
 FREED_PER_MS = 20
-"""How many expired keys are freed for each millisecond between the dates of two entries.
+"""How many expired keys are freed for each millisecond between the times of two entries.
 
-Faster, and all commands would wait when a million keys expire at once. It is part of level 2.
+At a higher rate, all commands would wait when a million keys expire at once. Level 2 fixes it.
 """
 MAX_FREED = 200
-"""With one entry no more are freed, however long after the one before it comes."""
+"""The most keys that one entry frees, however much time has passed since the entry before."""
 FREED_PER_STEP = 500
 """How many keys of a dropped database, or members of a value, are freed at a time."""
 MAX_EXCESS_BYTES: Final = 4 * 1024 * 1024
 """Data and removed values together may take this much more than the data took before."""
 _DATABASE_BYTES: Final = 8 * 1024
-"""The computed memory of a dropped database, without its keys. It belongs to level 7."""
+"""The computed memory of a dropped database, without its keys. Level 7 fixes it."""
 
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
-"""In its place under a fitted limit, which is low only on nodes that accept no such element. A
-follower holds at least five copies of a reply."""
+"""Replaces `_LEAST_REPLY_BYTES` under a fitted `maxmemory`, which is low only on nodes that accept
+no such element. A follower holds at least five copies of a reply."""
 
 
 def databases_at(level: int) -> int:
@@ -57,19 +57,19 @@ class Keyspace:
             the replicated state.
 
     Attributes:
-        clock: by which keys expire.
+        clock: the time by which keys expire.
         databases: by number.
-        scripts: and libraries of functions.
-        events: for the node; no part of the replicated state.
+        scripts: the scripts and the libraries of functions.
+        events: what the node has yet to take; no part of the replicated state.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
-        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, to 0 too.
+        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, even to 0.
         is_max_memory_proposed: whether it is a default that a leader has proposed.
         is_max_memory_fitted: whether the last such default came from the memory of the voters.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
-        expired_keys: how many were freed; no part of the replicated state.
+        expired_keys: how many expired keys were freed; no part of the replicated state.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
@@ -111,7 +111,8 @@ class Keyspace:
     def has_room_for(self, size: int) -> bool:
         """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`.
 
-        What a recording keeps alive counts, and it may always keep what there was at its beginning.
+        What a recording keeps alive counts too. It may always use the size that the data had when
+        it began.
         """
         limit = self.max_memory
         if not limit:
@@ -136,7 +137,7 @@ class Keyspace:
         return CommandError(f"string exceeds maximum allowed size ({limit} bytes)")
 
     def swap(self, one: int, other: int) -> None:
-        """Lets two databases change their numbers."""
+        """Swaps two databases."""
         self._record_databases()
         databases = self.databases
         databases[one], databases[other] = databases[other], databases[one]
@@ -165,7 +166,7 @@ class Keyspace:
         self._ledger.waiting_bytes += _DATABASE_BYTES + database.size
 
     def begin_recording(self) -> None:
-        """Records all changes for `undo`. Neither `enter` nor a snapshot comes between.
+        """Records all changes for `undo`. No `enter` or snapshot may come before it ends.
 
         Recordings nest, and only the outermost one can be undone.
         """
@@ -180,7 +181,7 @@ class Keyspace:
             self._old_databases = [(each, each.changes) for each in self.databases]
 
     def undo(self) -> None:
-        """Takes back all changes since `begin_recording`; an inner recording sets `must_undo`."""
+        """Reverts all changes since `begin_recording`; an inner recording sets `must_undo`."""
         if self._recordings > 1:
             self.must_undo = True
             return
@@ -218,7 +219,7 @@ class Keyspace:
         return None if self.clock.next_ms == NEVER else self.clock.next_ms
 
     def enter(self, date_ms: int) -> None:
-        """Takes in the date of the next entry, and frees some of the keys that have expired."""
+        """Sets the time of the next entry, and frees some of the keys that have expired."""
         elapsed_ms = date_ms - self.clock.now_ms
         self.clock.now_ms = date_ms
         if date_ms < self.clock.next_ms or elapsed_ms <= 0:
@@ -247,7 +248,7 @@ class Keyspace:
     def free_excess(self, needed: int = 0) -> None:
         """Frees removed values until this many bytes fit into the memory that the data had before.
 
-        So a large value is freed at leisure, unless new data takes its place sooner. It may pause.
+        So a large value is freed slowly, unless new data takes its place sooner. It may pause.
         """
         ledger = self._ledger
         while ledger.waiting_bytes:

@@ -10,11 +10,11 @@ _WAITING_VALUES: Final = 64
 
 
 class Ledger:
-    """Shared by the databases of a server.
+    """Shared by the databases of a node.
 
     Attributes:
         size: the computed memory of all keys, in bytes.
-        waiting_bytes: that of removed values and databases; no part of the replicated state.
+        waiting_bytes: the memory of removed values and databases; no part of the replicated state.
         removed: large values that are freed in steps, each with its size.
     """
 

@@ -27,7 +27,7 @@ _SHORTEST_INNER: Final = CHUNK_ELEMENTS // 2
 """Only the first and the last chunk may be shorter."""
 _PART_CHUNKS: Final = PART_ITEMS // CHUNK_ELEMENTS
 _CHUNKS_PER_RECORD: Final = 16
-"""With a record for this many chunks, all chunks are recorded, and no further change."""
+"""At one record for every this many chunks, the whole list is recorded, and no later change."""
 
 _Chunk = tuple[bytes, ...]
 _Part = tuple[int, list[bytes]]
@@ -36,7 +36,7 @@ _Change = tuple[int, int, list[_Chunk], int, int]
 
 
 class List(Collection):
-    """Elements by position, from 0. To reach one costs by its distance from the nearer end."""
+    """Elements by position, from 0. Access costs by the distance from the nearer end."""
 
     type_name: ClassVar[str] = "list"
     member_bytes: ClassVar[int] = 56
@@ -82,7 +82,7 @@ class List(Collection):
         return self._chunks[0][0] if is_left else self._chunks[-1][-1]
 
     def between(self, start: int, stop: int) -> list[bytes]:
-        """Returns the elements from one position to before another, both within the list."""
+        """Returns the elements from one position up to another, exclusive, both within the list."""
         found: list[bytes] = []
         if start < stop:
             number, offset = self._locate(start)
@@ -127,7 +127,7 @@ class List(Collection):
             self.kept_bytes += self.size_for(count, length)
 
     def _record(self, number: int, old: list[_Chunk], total: int) -> None:
-        """Records that of `total` chunks, these are replaced; the first one has this number."""
+        """Records that the chunks `old`, from `number` on, are replaced in a list of `total`."""
         assert self._changes is not None
         right = total - number - len(old)
         self._changes.append((number, right, old, self._length, self.content_bytes))

@@ -1,7 +1,7 @@
 """Packs small collections, and computes the memory of what a database keeps.
 
 The sizes decide which write is refused at `maxmemory`. So they follow from the content alone, and
-belong to level 5. `python -m benchmarks.collection_memory` compares them with real memory.
+level 5 fixes them. `python -m benchmarks.collection_memory` compares them with real memory.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ from quorate.kv.data.collection import Collection
 from quorate.kv.data.values import Expiring, Kept, Packed, Stored, Value
 
 KEY_BYTES: Final = 120
-"""Of a key with a string, without their own bytes."""
+"""The memory of a key that holds a string, without the bytes of key and string."""
 DEADLINE_BYTES: Final = 120
 _PACKED_BYTES: Final = 48
 _COLLECTION_BYTES: Final = 500

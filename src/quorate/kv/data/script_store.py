@@ -1,7 +1,7 @@
 """The scripts and libraries that a cluster keeps: their texts are replicated state.
 
-Scripts are a cache, as in Redis: a client that gets `NOSCRIPT` sends the text again. Those of
-`SCRIPT LOAD` are kept apart, so that a program that sends ever new texts by `EVAL` cannot evict
+Scripts are a cache, as in Redis: a client that gets `NOSCRIPT` sends the text again. Scripts from
+`SCRIPT LOAD` are kept apart, so that a program that keeps sending new texts by `EVAL` cannot evict
 them. Libraries are never evicted. These limits hold from level 6 on.
 """
 
@@ -30,7 +30,7 @@ class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1)
 
     Attributes:
         source: its whole text.
-        flags: those of its first line; None if that does not begin with `#!`.
+        flags: the flags in its first line; None if that line does not begin with `#!`.
         is_loaded: whether `SCRIPT LOAD` has sent it.
     """
 
@@ -67,11 +67,11 @@ def sha_of(source: bytes) -> bytes:
 
 
 _Entry = tuple[int, SavedScript]
-"""A script after the number of its last use, from which an undo knows the old order."""
+"""The number of a script's last use, and the script. An undo restores the order by that number."""
 
 
 class _Cache:
-    """Scripts by name. The one that was used longest ago comes first, and is evicted first."""
+    """Scripts by name. The least recently used comes first, and is evicted first."""
 
     def __init__(self, most: int) -> None:
         self._entries: OrderedDict[bytes, _Entry] = OrderedDict()
@@ -137,17 +137,17 @@ class ScriptStore:
         self.end_recording()
 
     def sandbox(self, level: int) -> Sandbox:
-        """Returns what runs scripts by the rules of a level. It is no part of the state."""
+        """Returns the sandbox with the rules of a level. It is no part of the state."""
         return self._sandboxes[level >= Since.WORK_CEILING]
 
     def begin_recording(self) -> None:
-        """Records all changes for `undo`, also those of the order of eviction."""
+        """Records all changes for `undo`, including changes of the order of eviction."""
         self._recorded = self._caches, self.libraries, self.functions
         for cache in self._caches:
             cache.old_entries = {}
 
     def undo(self) -> None:
-        """Takes back all changes since `begin_recording`."""
+        """Reverts all changes since `begin_recording`."""
         self._caches, self.libraries, self.functions = self._recorded
         for cache in self._caches:
             cache.undo()
@@ -161,7 +161,7 @@ class ScriptStore:
         self._caches = _Cache(MAX_EVALUATED_SCRIPTS), _Cache(MAX_LOADED_SCRIPTS)
 
     def use(self, sha: bytes) -> SavedScript | None:
-        """Returns a script, which will be evicted last; None if there is no such."""
+        """Returns a script, which will be evicted last; None if it is not kept."""
         for cache in self._caches:
             script = cache.use(sha)
             if script is not None:

@@ -12,7 +12,7 @@ _MAX_SORTED: Final = 512
 
 
 def in_reply_order(members: list[bytes]) -> list[bytes]:
-    """Returns few members sorted if all are integers, as from Redis; other members as they are."""
+    """Sorts a small list of integers, as Redis returns it. Leaves other lists as they are."""
     if len(members) <= _MAX_SORTED and all(is_integer(member) for member in members):
         return sorted(members, key=int)
     return members

@@ -14,11 +14,11 @@ _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
 """Only a chunk that is alone may be shorter."""
 
 
-class Order:
-    """A *rank* is a position in the order, from 0.
+class SortedEntries:
+    """Sorted, distinct entries. A *rank* is a position in their order, from 0.
 
     Args:
-        entries: in order.
+        entries: the first entries, already sorted.
     """
 
     def __init__(self, entries: list[bytes]) -> None:
@@ -38,9 +38,9 @@ class Order:
     def __len__(self) -> int:
         return self._length
 
-    def copy(self) -> "Order":
-        """Returns an equal one that changes by itself."""
-        copy = Order([])
+    def copy(self) -> "SortedEntries":
+        """Returns an independent copy."""
+        copy = SortedEntries([])
         for chunk in self._chunks:
             pause_point()
             copy._chunks.append(chunk.copy())
@@ -91,7 +91,7 @@ class Order:
         return self._chunks[number][offset]
 
     def between(self, start: int, stop: int) -> list[bytes]:
-        """Returns the entries from one rank to before another, as far as they exist."""
+        """Returns the entries from one rank up to another, exclusive, as far as they exist."""
         count = min(stop, self._length) - start
         if count <= 0:
             return []
@@ -126,7 +126,7 @@ class Order:
         self._note_change(number, -1)
 
     def remove_range(self, start: int, stop: int) -> None:
-        """Removes the existing entries from one rank to before another."""
+        """Removes the existing entries from one rank up to another, exclusive."""
         if start == stop:
             return
         first, offset = self._locate(start)

@@ -1,7 +1,7 @@
 """A sorted set: members with scores, in the order of the scores and then of their bytes.
 
 The order consists of *entries*: score and member as one string. That compares faster than a tuple,
-and never occupies the garbage collector.
+and the garbage collector ignores it.
 """
 
 import struct
@@ -12,7 +12,7 @@ import msgspec
 
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.sorted_order import Order
+from quorate.kv.data.sorted_order import SortedEntries
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 
 SCORE_BYTES: Final = 8
@@ -24,7 +24,7 @@ _INVERTED: Final = bytes(range(255, -1, -1))
 
 
 def _sortable(score: float) -> bytes:
-    """Returns bytes that sort as the scores do. Both zeros give the same."""
+    """Returns bytes that sort as the scores do. 0 and -0 give equal bytes."""
     return _double(score).translate(_INVERTED) if score < 0 else _double(-abs(score))
 
 
@@ -74,11 +74,11 @@ class SortedSet(Keyed[float]):
     def __init__(self) -> None:
         super().__init__()
         # A small set is unpacked for each command, and sorted only if the command needs that.
-        self._order: Order | None = None
+        self._order: SortedEntries | None = None
 
-    def _sorted(self) -> Order:
+    def _sorted(self) -> SortedEntries:
         if self._order is None:
-            self._order = Order(entries_in(self))
+            self._order = SortedEntries(entries_in(self))
         return self._order
 
     def load(self, entries: list[bytes]) -> None:
@@ -87,7 +87,7 @@ class SortedSet(Keyed[float]):
         for part in string_parts(entries):
             for entry in part:
                 super().set(member_of(entry), score_of(entry))
-        self._order = Order(entries)
+        self._order = SortedEntries(entries)
 
     def names(self) -> list[bytes]:
         """Returns all members; by rank if they are not hashed, as Redis scans a small set."""
@@ -141,11 +141,11 @@ class SortedSet(Keyed[float]):
         )
 
     def entries(self, start: int, stop: int) -> list[bytes]:
-        """Returns the entries from one rank to before another, without copying their bytes."""
+        """Returns the entries from rank `start` up to `stop`, without copying their bytes."""
         return self._sorted().between(start, stop)
 
     def between(self, start: int, stop: int) -> list[bytes]:
-        """Returns the members from one rank to before another."""
+        """Returns the members from one rank up to another, exclusive."""
         return [member_of(entry) for entry in self.entries(start, stop)]
 
     def remove_entries(self, start: int, entries: list[bytes]) -> None:
@@ -164,7 +164,7 @@ class SortedSet(Keyed[float]):
     # ------------------------------------------------------------------ for its database
 
     def size_for(self, count: int, content_bytes: int) -> int:
-        return 2 * content_bytes + self.member_bytes * count  # the order has each too
+        return 2 * content_bytes + self.member_bytes * count  # the order has a copy of each
 
     def copy(self) -> "SortedSet":
         copy = SortedSet()

@@ -1,4 +1,4 @@
-"""What a key can hold, and the forms in which a database keeps that and its last change."""
+"""What a key can hold, the forms in which a database stores it, and when keys last changed."""
 
 from typing import Final, TypeAlias, final
 
@@ -7,7 +7,7 @@ import msgspec
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.hashed_dict import LAST_TAKEN
 from quorate.kv.errors import CommandError
-from quorate.kv.string_parts import copy_string
+from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
 _PART_BYTES = 2 * 1024 * 1024
@@ -29,7 +29,7 @@ class Growing(bytearray):
 
     @classmethod
     def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
-        """Returns one with this content. It pauses by itself, for this work is not counted."""
+        """Returns a copy of a string. It pauses itself, because this work is not counted."""
         copy = cls(walks)
         if len(content) <= _UNNOTICED_BYTES:
             copy += content
@@ -65,9 +65,9 @@ class Packed(msgspec.Struct, frozen=True, gc=False):
     Each command on it gets a collection of its own, and the database packs that again.
 
     Attributes:
-        kind: of the collection.
+        kind: the class of the collection.
         data: its only part, encoded.
-        content_bytes: of the collection.
+        content_bytes: see `Collection`.
     """
 
     kind: type[Collection]
@@ -97,7 +97,7 @@ class Expiring(msgspec.Struct, frozen=True, gc=False):
     """A value with a time to live.
 
     Attributes:
-        value: until then.
+        value: the key's value until the deadline.
         deadline_ms: the key is gone from the first entry on that is at or after this time.
     """
 
@@ -119,9 +119,9 @@ def type_of(value: Value) -> str:
 
 
 def copy_of(value: Value) -> Value:
-    """Returns an equal value that changes by itself, and takes up memory of its own.
+    """Returns an independent copy of a value, with memory of its own.
 
-    If both shared it, a restart would need more memory than there was before.
+    If the two shared memory, a node would need more memory after a restart than before.
     """
     return copy_string(value) if isinstance(value, String) else value.copy()
 
@@ -141,7 +141,7 @@ def wrong_type() -> CommandError:
 
 
 CHANGE_SHIFT: Final = 20
-"""Leaves 12 bits of a hash: few keys that change share a place with one that is watched."""
+"""Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
 
 
 class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -149,12 +149,12 @@ class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
     Attributes:
         of_all: the entry that replaced all keys, or 0.
-        of_some: by the first bits of the hash of a key.
+        of_some: the last entry that changed a key, by *slot*: the first bits of the key's hash.
     """
 
     of_all: int = 0
     of_some: dict[int, int] = msgspec.field(default_factory=dict)
 
     def copy(self) -> "Changes":
-        """Returns the changes as of now, without those of level 1, which has no indices."""
+        """Returns the changes as of now, without changes at level 1, which has no indices."""
         return Changes(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})

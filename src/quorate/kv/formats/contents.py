@@ -21,7 +21,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class KeyspaceHash:
-    """Takes in the sections of one snapshot, from level 2 on."""
+    """Hashes the sections of one snapshot, from level 2 on."""
 
     def __init__(self) -> None:
         self._sum = 0
@@ -32,7 +32,7 @@ class KeyspaceHash:
         self._items = 0
 
     def add(self, section: bytes) -> Iterator[None]:
-        """Takes in the next section, a part with each step."""
+        """Hashes the next section, a part with each step of the iterator."""
         contents = decode_section(section)
         # Settings, users or a script. Each section of keys repeats the limit and the time.
         others = _encode(msgspec.structs.replace(contents, database=0, items=[], changes=None))

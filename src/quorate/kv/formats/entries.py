@@ -1,4 +1,4 @@
-"""Commands and replies as they stand in the log and in sessions, from level 2 on.
+"""Commands and replies as the log and sessions hold them, from level 2 on.
 
 Both are MessagePack, by msgspec. A command keeps the arguments that the client sent. Frequent
 replies are the same bytes as at level 1, so that a reply that was stored then can still be read.
@@ -46,8 +46,8 @@ class LoggedCommand(
     arguments: list[bytes]
 
 
-class LongRequest(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
-    """A `LoggedCommand` as it is read if it is long."""
+class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
+    """A long `LoggedCommand`, with its arguments still encoded."""
 
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
@@ -60,8 +60,8 @@ class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     Attributes:
         database: its number.
         key: the key.
-        index: of the last entry of which `WATCH` knew.
-        existed: whether it had the key then.
+        index: the last entry that was applied when `WATCH` ran.
+        existed: whether the key existed then.
     """
 
     database: Annotated[int, msgspec.Meta(ge=0)]
@@ -88,7 +88,7 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 class LongTransaction(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
 ):
-    """A `Transaction` as it is read if it is long: decoded at once, it takes far more memory."""
+    """A long `Transaction`, with its calls still encoded: decoded, they take far more memory."""
 
     user: str
     watched: list[Watched]
@@ -137,7 +137,8 @@ class ProposeMaxMemory(
 ):
     """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
 
-    It takes effect unless `CONFIG SET` has chosen a limit. The reply is 1 if it has, and else 0.
+    It takes effect unless `CONFIG SET` has chosen a limit. The reply is 1 if it takes effect, else
+    0.
 
     Attributes:
         size: in bytes.
@@ -236,7 +237,7 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
     """Encodes a reply to be stored in a session. It may pause.
 
     Args:
-        reply: of a command.
+        reply: the reply to a command.
         cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
     """
     if reply is OK:
@@ -297,7 +298,7 @@ def decode_reply(data: bytes) -> Reply:
     """Decodes a reply of any level. It may pause.
 
     Raises:
-        MalformedError: the bytes are none.
+        MalformedError: the bytes are not a reply.
     """
     try:
         reply = _reply_decoder.decode(data)

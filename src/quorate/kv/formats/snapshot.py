@@ -19,7 +19,7 @@ from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
 from quorate.kv.errors import MalformedError
-from quorate.kv.string_parts import frozen
+from quorate.kv.long_strings import frozen
 from quorate.kv.work import DEFAULT_MAX_WORK_MS
 
 SECTION_BYTES = 64 * 1024
@@ -40,7 +40,7 @@ _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
 _KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
 
 
-class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class SavedSettings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The attributes of a `Keyspace` that level 7 has added."""
 
     max_work_ms: int = DEFAULT_MAX_WORK_MS
@@ -55,13 +55,13 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
     Attributes:
         max_value_bytes: the longest value of the keyspace.
-        time_ms: by which keys expire.
-        database: whose keys these are.
+        time_ms: the time by which keys expire.
+        database: the number of the database that holds the items.
         items: in the order of their hashes.
         changes: when the keys changed; only in the last section of each database.
         users: in a section of their own, if they have ever changed.
         max_memory: in a section of its own, if there is a limit.
-        script: or a library, each in a section of its own.
+        script: a script or a library, each in a section of its own.
         settings: in a section of their own, if they differ from the defaults.
     """
 
@@ -73,7 +73,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     users: Users | None = None
     max_memory: int = 0
     script: SavedScript | Library | None = None
-    settings: Settings | None = None
+    settings: SavedSettings | None = None
 
 
 _NO_CHANGES = Changes()
@@ -81,15 +81,15 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Section)
 
 
-def _changed_settings(keyspace: Keyspace) -> Settings | None:
-    settings = Settings(
+def _changed_settings(keyspace: Keyspace) -> SavedSettings | None:
+    settings = SavedSettings(
         keyspace.max_work_ms,
         keyspace.is_max_memory_chosen,
         keyspace.is_max_memory_proposed,
         keyspace.is_max_memory_fitted,
         keyspace.compare_period_s,
     )
-    return None if settings == Settings() else settings
+    return None if settings == SavedSettings() else settings
 
 
 def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterator[bytes]:
@@ -125,7 +125,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
                     items.clear()  # so that values can grow before the next section
                     size = 0
                     yield section
-            # Database 0 tells the limit and the time; of others there may be nothing to tell.
+            # Database 0 always has a section, which carries the limit and the time.
             if items or changes.of_all or changes.of_some or database == 0:
                 section = _encoder.encode((*head, database, items, changes))
                 items.clear()

@@ -54,7 +54,7 @@ def is_number(constant: bytes) -> bool:
 
 
 @dataclass(slots=True)
-class Function:
+class Prototype:
     """A compiled function. Fields of the type bytes are still encoded."""
 
     origin: bytes
@@ -64,7 +64,7 @@ class Function:
     registers: int
     code: list[int]
     constants: list[bytes]
-    children: list["Function"]
+    children: list["Prototype"]
     lines: list[int]
     variables: list[tuple[bytes, int, int]]
     upvalue_names: list[bytes]
@@ -96,7 +96,7 @@ def too_much_code() -> TooComplexError:
     return TooComplexError("too much code: split it, or pass its data as arguments")
 
 
-class Work:
+class CompileWork:
     """Counts the steps of compiling one script. It may pause."""
 
     _STEPS_PER_PAUSE: Final = 5_000
@@ -122,19 +122,19 @@ class Reader:
     _FUNCTION_STEPS: Final = 200
     _ITEM_STEPS: Final = 6
 
-    def __init__(self, dump: bytes, work: Work) -> None:
+    def __init__(self, dump: bytes, work: CompileWork) -> None:
         self._dump = dump
         self._work = work
         self._offset = 0
         self.header = self._take(_HEADER_BYTES)
 
-    def function(self, depth: int = 0) -> Function:
+    def function(self, depth: int = 0) -> Prototype:
         if depth > self._MAX_DEPTH:
             raise TooComplexError(f"functions are nested more than {self._MAX_DEPTH} deep")
         self._work.spend(self._FUNCTION_STEPS)
         origin = self._string() + self._take(_RANGE.size)
         upvalues, parameters, vararg_flags, registers = self._take(4)
-        return Function(
+        return Prototype(
             origin,
             upvalues,
             parameters,

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from quorate.kv.lua.bytecode import Reader, TooComplexError, Work
+from quorate.kv.lua.bytecode import CompileWork, Reader, TooComplexError
 from quorate.kv.lua.host import Rules
 from quorate.kv.lua.instrumentation import instrument
 
@@ -36,7 +36,7 @@ def _lookup_steps(source: bytes) -> int:
 
 def prepare(rules: Rules, source: bytes) -> tuple[int, bytes | None, bytes]:
     """Returns the steps so far, an error or None, and the source for Lua's compiler."""
-    work = Work(rules.max_compile_steps)
+    work = CompileWork(rules.max_compile_steps)
     branches = 0
 
     def replace(token: re.Match[bytes]) -> bytes:
@@ -63,7 +63,7 @@ def prepare(rules: Rules, source: bytes) -> tuple[int, bytes | None, bytes]:
 
 def finish(rules: Rules, dump: bytes, steps: int) -> tuple[int, bytes | None, bytes, int]:
     """Returns all steps, an error or None, the guarded dump, and the length of its longest code."""
-    work = Work(rules.max_compile_steps)
+    work = CompileWork(rules.max_compile_steps)
     work.spend(steps)
     reader = Reader(dump, work)
     try:

@@ -116,7 +116,7 @@ class Tables:
         self._table_from = table_from
 
     def make(self, content: _Content, units: int) -> object:
-        """Takes a bound for the price of the content. A single string may be slow to make."""
+        """Makes a table; `units` bounds the price of its content. One string alone may be slow."""
         if units <= self.units_at_once:
             return self._table_from(content)
         table = self._table_from(())

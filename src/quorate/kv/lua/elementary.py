@@ -1,6 +1,6 @@
 """Powers, logarithms and trigonometry for scripts, with the same bits on every machine.
 
-Those of the C library differ between its versions. These calculate with integers that have 144
+The C library's functions differ between its versions. These calculate with integers that have 144
 binary places, and round once at the end. They take any double, and return NaN or infinity as C
 does (C11, Annex F). The sign of a zero does not reach them: `math.lua` deals with it.
 """
@@ -11,9 +11,9 @@ from math import copysign, frexp, inf, isfinite, isinf, isnan, isqrt, nan
 _PLACES = 144
 _ONE = 1 << _PLACES
 _EXTRA_PLACES = 1056
-"""Of pi, so that the remainder of the largest double is still precise."""
+"""Further binary places of pi, so that the remainder of the largest double is still precise."""
 _TINY = 1e-9
-"""Below, the square of a number is lost beside 1."""
+"""Below this, the square of a number vanishes when it is added to 1."""
 _MAX_EXPONENT = 800
 """The power of e from which on results are infinite or zero."""
 _MAX_EXACT_POWER = 64
@@ -39,7 +39,7 @@ _LONG_HALF_PI = _long_half_pi()
 _HALF_PI = _LONG_HALF_PI >> _EXTRA_PLACES
 _STEPS = 128
 _LOGARITHMS = [2 * _odd_series(_ONE * step // (2 * _STEPS + step), 1) for step in range(_STEPS + 1)]
-"""Of numbers from 1 to 2."""
+"""The logarithms of numbers from 1 to 2."""
 _LOG_2 = _LOGARITHMS[-1]
 _LOG_10 = 3 * _LOG_2 + _LOGARITHMS[_STEPS // 4]
 

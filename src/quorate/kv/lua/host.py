@@ -13,14 +13,15 @@ class Rules(NamedTuple):
     """What differs between levels.
 
     Attributes:
-        first_files: of Lua in `limits/`, loaded before the libraries.
-        last_files: loaded after them.
+        first_files: the Lua files in `limits/` that are loaded before the libraries.
+        last_files: the Lua files that are loaded after the libraries.
         units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
-        max_source_bytes: of one text.
-        max_compile_steps: of one text.
-        max_arguments: of one `redis.call`.
-        max_repetitions: in a pattern.
-        units_at_once: tables of a dearer reply are filled with pauses, which decides their layout.
+        max_source_bytes: the longest source.
+        max_compile_steps: the most work for compiling one source.
+        max_arguments: the most arguments of one `redis.call`.
+        max_repetitions: the most repetitions in a pattern.
+        units_at_once: the tables of a reply that costs more are filled with pause points, which
+            changes their layout.
         counts_memory: whether memory has a limit of its own.
     """
 
@@ -72,7 +73,7 @@ class Registered(NamedTuple):
 
 
 class Host(Protocol):
-    """All that a script reaches.
+    """Everything outside the sandbox that a script can reach.
 
     Attributes:
         steps: the work so far. Both the sandbox and the commands add to it.
@@ -95,4 +96,4 @@ class Host(Protocol):
         """Returns whether the user has the permissions; None if there is no such command."""
 
     def log(self, severity: int, text: bytes, /) -> None:
-        """Takes a line of `redis.log`, with a severity from 0 (debug) to 3 (warning)."""
+        """Handles a line of `redis.log`, with a severity from 0 (debug) to 3 (warning)."""

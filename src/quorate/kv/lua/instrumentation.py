@@ -1,13 +1,21 @@
 """Puts the calls of `guards.lua` into compiled functions.
 
 A guard is a global variable with a name that no source can spell. It is called in registers above
-those of the function. The original instruction stays, and so do Lua's own error messages.
+the function's own. The original instruction stays, and so do Lua's own error messages.
 """
 
 from typing import Final
 
 from quorate.kv.lua import bytecode as op
-from quorate.kv.lua.bytecode import Function, TooComplexError, Work, fields, instruction, jump, wide
+from quorate.kv.lua.bytecode import (
+    CompileWork,
+    Prototype,
+    TooComplexError,
+    fields,
+    instruction,
+    jump,
+    wide,
+)
 from quorate.slices import PART_ITEMS, pause_point
 
 _MAX_REGISTERS: Final = 250
@@ -27,8 +35,8 @@ _PLAIN: Final = frozenset(
 )
 
 
-def instrument(function: Function, work: Work, *, holds_varargs: bool) -> int:
-    """Changes a function and those inside it. Returns the length of the longest code.
+def instrument(function: Prototype, work: CompileWork, *, holds_varargs: bool) -> int:
+    """Changes a function and its nested functions. Returns the length of the longest code.
 
     With `holds_varargs`, a function shows its `...` to `survey.lua`, which could not find them.
     """
@@ -44,7 +52,7 @@ def _is_open(word: int) -> bool:
     return (opcode in (op.CALL, op.TAILCALL) and c == 0) or (opcode == op.VARARG and b == 0)
 
 
-def _uses_varargs(function: Function) -> bool:
+def _uses_varargs(function: Prototype) -> bool:
     """Returns whether it may read `...`, and not the table `arg` of Lua 5.0."""
     return bool(function.vararg_flags) and not function.vararg_flags & _NEEDS_ARG_TABLE
 
@@ -55,7 +63,7 @@ def _table_size(code: int) -> int:
 
 
 class _Rewriter:
-    def __init__(self, function: Function, work: Work) -> None:
+    def __init__(self, function: Prototype, work: CompileWork) -> None:
         self._function = function
         self._work = work
         self._scratch = function.registers
@@ -198,7 +206,7 @@ class _Rewriter:
         return values if values > _FREE_REGISTERS else 0
 
     def _before_open(self, start: int) -> list[int]:
-        """Guards a chain of instructions between which nothing may stand, as in `f(g(...))`."""
+        """Guards a chain of instructions with nothing allowed between them, as in `f(g(...))`."""
         code, scratch = self._function.code, self._scratch
         end = start
         while _is_open(code[end]):

@@ -53,7 +53,7 @@ def _too_much_memory(max_bytes: int) -> bytes:
 
 
 def _pause_collection() -> None:
-    """Makes glibc merge the small blocks that were freed. Else it does so for millions at once."""
+    """Makes glibc merge the small blocks that were freed. Else it merges millions at once."""
     bytearray(_MERGING_BYTES)
     pause_point()
 
@@ -82,13 +82,13 @@ _FREE_COMPILE_STEPS: Final = 200_000
 _UNTIDY_STEPS: Final = 200_000
 _SMALL_BYTES: Final = 64 * 1024
 _SPARE_BYTES: Final = 4 * 1024 * 1024
-"""From level 7 on, more is checked for when it is needed."""
+"""From level 7 on, further memory is checked when a script needs it."""
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
 _MERGING_BYTES: Final = 4096
 _MAX_SINGLE_ARGUMENTS: Final = 32
 _SHORT_STEPS: Final = 5_000
 _RUNS_PER_CHECK: Final = 32
-"""To check for that memory takes a third of a short run, which uses up hardly any."""
+"""Checking for spare memory takes a third as long as a short run, which uses hardly any memory."""
 
 
 class Compiled(NamedTuple):
@@ -295,5 +295,5 @@ class Runtime:
         """Returns 48 bits. Without the hash, neighbouring seeds would give related numbers."""
         return int.from_bytes(hashlib.sha256(str(self._host.seed).encode()).digest()[:6])
 
-    def _log(self, level: int, text: bytes) -> None:
-        self._host.log(level, text)
+    def _log(self, severity: int, text: bytes) -> None:
+        self._host.log(severity, text)

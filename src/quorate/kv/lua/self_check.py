@@ -31,7 +31,7 @@ class LuaDiffersError(Exception):
     """This machine would run scripts differently from other nodes."""
 
 
-class Probe(NamedTuple):
+class LuaProbe(NamedTuple):
     """A fixed script.
 
     Attributes:
@@ -46,7 +46,7 @@ class Probe(NamedTuple):
 
 
 PROBES = (
-    Probe(
+    LuaProbe(
         "numbers as integers",
         ("83b7ba46", "3453a065"),
         """for _, n in ipairs(edges) do
@@ -54,7 +54,7 @@ PROBES = (
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
            end""",
     ),
-    Probe(
+    LuaProbe(
         "numbers as text",
         ("089d190d", "61b4ce72"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
@@ -63,7 +63,7 @@ PROBES = (
            end
            add(cjson.encode(cjson.decode('[0.1, 1e15, 123456789012345678, "\\\\u00e9"]')))""",
     ),
-    Probe(
+    LuaProbe(
         "arithmetic",
         ("dc1e6f66", "4318d8b3"),
         """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
@@ -71,7 +71,7 @@ PROBES = (
            end
            add(struct.pack('>dddd', 2.5 ^ 0.3, math.log(7), math.sin(2), math.random()))""",
     ),
-    Probe(
+    LuaProbe(
         "the order in tables",
         ("91399708", "9e39ee93"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
@@ -80,14 +80,14 @@ PROBES = (
            for key in pairs(t) do add(tostring(key)) end
            add(#t, #{1, nil, 3, nil})""",
     ),
-    Probe(
+    LuaProbe(
         "the order and case of strings",
         ("cee0535e", "e49a2663"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
     ),
-    Probe(
+    LuaProbe(
         "errors and coroutines",
         ("5901935a", "61973be7"),
         """add(select(2, pcall(function() return out.missing.field end)))
@@ -96,7 +96,7 @@ PROBES = (
              add(n)
            end""",
     ),
-    Probe(
+    LuaProbe(
         "the limit on work", ("60ed767f", "1f1edd5f"), "while true do redis.call('ECHO', '') end"
     ),
 )
@@ -116,7 +116,7 @@ class _EchoHost:
     def may_call(self, _arguments: list[bytes], /) -> bool:
         return True
 
-    def log(self, level: int, text: bytes, /) -> None:
+    def log(self, severity: int, text: bytes, /) -> None:
         pass
 
 
@@ -126,7 +126,7 @@ def compute_checksums() -> dict[str, tuple[str, ...]]:
     return {each.subject: tuple(_checksum(box, each) for box in sandboxes) for each in PROBES}
 
 
-def _checksum(sandbox: Sandbox, probe: Probe) -> str:
+def _checksum(sandbox: Sandbox, probe: LuaProbe) -> str:
     host, source = _EchoHost(), f"{_EDGES}{probe.source} return out".encode()
     try:
         outcome = repr(sandbox.run_script(source, b"probe", (), (), host))

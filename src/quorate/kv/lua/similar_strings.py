@@ -1,7 +1,8 @@
 """The price of strings that Lua's hash function cannot tell apart (`luaS_newlstr`).
 
-Lua keeps one copy of each string, and compares a new one with all that have its hash. Of a string
-of 32 bytes or more it hashes only some bytes, so records that differ in a counter often share one.
+Lua keeps one copy of each string, and compares a new one with all that have its hash. It hashes
+only some bytes of a string of 32 bytes or more, so records that differ in a counter often share a
+hash.
 """
 
 from typing import Final
@@ -55,7 +56,7 @@ class SimilarStrings:
         return len(similar), is_new
 
     def add_huge(self, size: int) -> int:
-        """Like `add`, for a string that is too long to look at: all of its length count."""
+        """Like `add`, for a string that is too long to look at: all of equal length count."""
         earlier = self._huge_bytes.get(size, 0)
         self._huge_bytes[size] = earlier + size
         return earlier // _HUGE_BYTES_PER_UNIT

@@ -1,7 +1,7 @@
 """What Lua's string libraries leave to Python.
 
-That is work on long strings, which needs pause points, and the digits of `string.format` where
-those of C depend on the processor or the locale.
+That is work on long strings, which needs pause points, and the digits of `string.format` where C's
+digits depend on the processor or the locale.
 """
 
 import hashlib

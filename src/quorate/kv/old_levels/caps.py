@@ -1,4 +1,4 @@
-"""The refusals of single commands up to level 6. From level 7 on, each check lets all pass."""
+"""The limits of single commands up to level 6. From level 7 on, every check passes."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -13,7 +13,7 @@ from quorate.protocol.levels import Since
 ItemT = TypeVar("ItemT")
 
 MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
-"""Of a write on strings and keys, and of all values in the reply to a transaction."""
+"""The limit on the reply to a write on strings or keys, and on a transaction's replies together."""
 MAX_BIT_BYTES: Final = 4 * 1024 * 1024
 _MAX_KEYS: Final = 50_000
 _MAX_MATCHED_KEYS: Final = 5_000
@@ -36,7 +36,7 @@ def check_keys(context: Context) -> None:
 
 
 def check_matched_keys(context: Context, groups: list[list[bytes]]) -> None:
-    """Refuses `KEYS` if too many have to be compared with more than a plain prefix."""
+    """Refuses `KEYS` if too many keys have to be compared with more than a plain prefix."""
     if context.level < Since.WORK_CEILING and sum(map(len, groups)) > _MAX_MATCHED_KEYS:
         raise _too_large_for_keys()
 
@@ -51,7 +51,7 @@ def check_scan_pattern(context: Context, pattern: bytes) -> None:
 
 
 def scan_count(context: Context, count: int, page_names: int) -> int:
-    """Returns the COUNT in force: a call of a scan took one page, whatever it asked for."""
+    """Returns the COUNT in force: up to level 6, a call scans at most one page."""
     return min(count, page_names) if context.level < Since.WORK_CEILING else count
 
 

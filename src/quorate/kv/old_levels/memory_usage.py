@@ -14,7 +14,7 @@ _FIELD_BYTES: Final = 110
 
 
 def sampled_memory(database: Database, key: bytes, samples: int | None) -> int | None:
-    """Returns the reply; for a hash, by this many of its fields. 0 stands for `MAX_SAMPLES`."""
+    """Returns the reply. A hash is estimated from `samples` fields; 0 means `MAX_SAMPLES`."""
     value = database.get(key)
     if value is None:
         return None

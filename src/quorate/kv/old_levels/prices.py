@@ -21,7 +21,7 @@ def spend_on_bits(context: Context, size: int) -> None:
 
 
 def spend_on_bitop(context: Context, size: int, *, padded: int) -> None:
-    """Counts the operands, and all but one again as if short ones were filled up."""
+    """Counts the operands, and then all but one again, each padded to the longest."""
     spend_on_bits(context, size)
     spend_on_bits(context, padded)
 

@@ -1,4 +1,4 @@
-"""The steps that a command costs a script at level 6, beside those that it counts itself.
+"""The steps that a command costs a script at level 6, beside the steps that it counts itself.
 
 The numbers follow from the data and the arguments alone. The list is closed: it names commands of
 levels up to 6 only.
@@ -46,11 +46,11 @@ def steps_of(
     """Returns the cost of a call that has enough arguments.
 
     Args:
-        command: the command.
+        command: what the script calls.
         arguments: its name and arguments.
-        database: on which it runs.
+        database: the database on which it runs.
         grown: the keys in it that the script has paid to change in place. The first change is
-            always paid: whether it copies the string differs between servers.
+            always paid: whether it copies the string differs between nodes.
     """
     name = command.name
     steps = _OF_GROUPS.get(command.group, 0) + _OF_COMMANDS.get(name, 0)

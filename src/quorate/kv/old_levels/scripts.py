@@ -29,7 +29,7 @@ class ScriptBudget:
         """Executes a command of the script, and adds its price to the steps of the host."""
         pause_point()
         database, factor = context.database, factor_of(command)
-        # So the context refuses what the script cannot pay.
+        # With this start, the context refuses what the script cannot pay for.
         first = context.max_steps - (MAX_SCRIPT_STEPS - host.steps) // factor
         context.steps = first
         size = database.size
@@ -40,7 +40,7 @@ class ScriptBudget:
             host.steps += factor * (context.steps - first) + steps_of_growth(database.size - size)
 
     def charge_undo(self, host: Host) -> None:
-        """Lets an undone script cost the whole budget. Blames its transaction if that cut it."""
+        """Charges an undone script its whole budget. Raises if its transaction had cut that."""
         host.steps = MAX_SCRIPT_STEPS
         if self.first_steps:
             raise _no_steps_left() from None

@@ -17,9 +17,9 @@ from quorate.protocol.reply_size import reply_bytes
 from quorate.slices import pause_point
 
 MAX_WORK = 16 * 1024 * 1024
-"""Commands that look at more bytes together fail, for all nodes wait meanwhile."""
+"""Commands that look at more bytes together fail, because all nodes wait meanwhile."""
 _WORK_PER_KEY = 400
-"""To look at a key takes `KEYS` and `SCAN` as long as this number of bytes of a string."""
+"""For `KEYS` and `SCAN`, one key takes as long as this many bytes of a string."""
 _WORK_PER_MEMBER = 100
 _SCANNED_KEYS = 1_000
 _COPIED_PER_WORK = 4

@@ -36,7 +36,7 @@ _FUNCTION_STEPS: Final = 10
 _LISTED_STEPS: Final = 100
 _BYTES_PER_STEP: Final = 32
 _DUMP_MARK: Final = b"QRF1"
-"""A dump has this, a CRC-32 of the rest, and the texts of the libraries in MessagePack."""
+"""A dump is this mark, a CRC-32 of the rest, and the libraries' sources in MessagePack."""
 _DUMP_HEAD_BYTES: Final = 8
 
 

@@ -22,14 +22,15 @@ MAX_KEY_BYTES: Final = 64 * 1024
 LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
 DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
 MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
-"""Between the least and this, a script may hold as much as `maxmemory`, if that is set."""
+"""A script may hold as much as `maxmemory` if that is set, within the least and the most."""
 MAX_LOG_LINE_BYTES: Final = 1_000
-_MAX_UNTAKEN_LINES: Final = 4_096
+_MAX_PENDING_EVENTS: Final = 4_096
+"""Lines of `redis.log` are dropped while this many events wait for the node."""
 _LOG_NOTICE: Final = 2
 """Lines of `redis.log` below this severity are dropped, as by a Redis with default settings."""
 _CALL_STEPS: Final = 20
 _UNDO_STEPS: Final = 20
-"""For a write, which also pays its own steps once more."""
+"""The price of undoing a write. A write also pays its own steps a second time."""
 _CHECK_STEPS: Final = 10
 """For each argument of a call by a user with rules."""
 _NEXT_POSITION: Final = 2**32
@@ -65,12 +66,12 @@ class ScriptHost:
     """The `Host` of the sandbox.
 
     Args:
-        context: of the command that runs the script.
-        flags: of the script; None if it has no shebang.
+        context: the context of the command that runs the script.
+        flags: the script's flags; None if it has no shebang.
         is_read_only: whether the name of that command ends with `_RO`.
 
     Attributes:
-        steps: those of the command or its transaction, with those of the script.
+        steps: the work of the command or its transaction so far, including the script's.
 
     Raises:
         CommandError: the flags do not allow this run.
@@ -103,7 +104,7 @@ class ScriptHost:
 
     @property
     def seed(self) -> int:
-        """For `math.random`: equal on every server, and another one for each run."""
+        """For `math.random`: equal on every node, and different for each run."""
         return Random(*self._place).below(2**53)
 
     @property
@@ -172,7 +173,7 @@ class ScriptHost:
 
     def log(self, severity: int, text: bytes) -> None:
         events = self._context.keyspace.events
-        if severity >= _LOG_NOTICE and len(events) < _MAX_UNTAKEN_LINES:
+        if severity >= _LOG_NOTICE and len(events) < _MAX_PENDING_EVENTS:
             events.add(ScriptLogged(text[:MAX_LOG_LINE_BYTES]))
 
     def _find(self, arguments: list[bytes]) -> Command | None:
@@ -190,7 +191,7 @@ class ScriptHost:
                 raise CommandError(f"ACL failure in script: {error.text}") from None
 
     def _admitted(self, arguments: list[bytes]) -> Command:
-        """Returns the command of a call, after the checks of Redis in their order."""
+        """Returns the command of a call, after Redis's checks in Redis's order."""
         command = self._find(arguments)
         if command is None:
             if arguments[0] in _FORBIDDEN:

@@ -1,6 +1,6 @@
 """The commands on Lua scripts. All go through the log, so every node has and runs every script."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 from zlib import crc32
@@ -47,8 +47,8 @@ _SMALL_CALL_BYTES: Final = 1024
 def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
     """Returns the `WorkMeasured.cost_key` of a script that gets these keys and arguments.
 
-    Each doubling of their size has a key of its own: that a script was quick with one item says
-    nothing about a batch of a thousand.
+    Each doubling of their size has a key of its own: a quick run with one item says nothing about a
+    batch of a thousand.
     """
     size = sum(map(len, arguments)) + _ARGUMENT_BYTES * len(arguments)
     return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
@@ -64,7 +64,7 @@ def split_keys(count: int, arguments: tuple[bytes, ...]) -> tuple[list[bytes], l
 
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
-    """Raises `CommandError` if a text does not compile, which counts as the slowest one."""
+    """Compiles a source or raises `CommandError`. A failure costs as much as the slowest source."""
     spend_on_scripts(context, 1)
     if context.level < Since.WORK_CEILING:
         level6.compile_source(context, source, is_library=is_library)
@@ -95,21 +95,21 @@ def _keep(context: Context, sha: bytes, source: bytes, *, is_loaded: bool) -> Sa
     return script
 
 
+def _runner(
+    context: Context, script: SavedScript, sha: bytes, keys: list[bytes], arguments: list[bytes]
+) -> Callable[[ScriptHost], Reply]:
+    sandbox = context.keyspace.scripts.sandbox(context.level)
+    return partial(sandbox.run_script, script.source, sha, keys, arguments)
+
+
 def _eval(
     context: Context, source: bytes, numkeys: bytes, rest: tuple[bytes, ...], *, is_read_only: bool
 ) -> Reply:
     keys, arguments = split_keys(parse_integer(numkeys), rest)
     sha = _name_of(context, source)
     script = _keep(context, sha, source, is_loaded=False)
-    run = partial(
-        context.keyspace.scripts.sandbox(context.level).run_script,
-        script.source,
-        sha,
-        keys,
-        arguments,
-    )
     host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-    return host.run(run, cost_key(source, rest))
+    return host.run(_runner(context, script, sha, keys, arguments), cost_key(source, rest))
 
 
 def _evalsha(
@@ -119,14 +119,8 @@ def _evalsha(
         keys, arguments = split_keys(parse_integer(numkeys), rest)
         script = context.keyspace.scripts.use(sha.lower())
         if script is not None:
-            run = partial(
-                context.keyspace.scripts.sandbox(context.level).run_script,
-                script.source,
-                sha.lower(),
-                keys,
-                arguments,
-            )
             host = ScriptHost(context, script.flags, is_read_only=is_read_only)
+            run = _runner(context, script, sha.lower(), keys, arguments)
             return host.run(run, cost_key(sha, rest))
     raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
 

@@ -20,11 +20,11 @@ NO_OPTIONS: Final[Options] = {}
 
 
 class Random:
-    """Random numbers that are the same on every server (SplitMix64).
+    """Random numbers that are the same on every node (SplitMix64).
 
     Args:
-        index: of the entry being applied.
-        position: of the command in the entry.
+        index: the index of the entry being applied.
+        position: the position of the command in the entry.
     """
 
     __slots__ = ("_state",)
@@ -49,11 +49,11 @@ class Context:
 
     Attributes:
         keyspace: all databases.
-        database: the one that the connection has chosen.
-        options: of the call.
-        time_ms: the present time of `Clock`, which converts it to and from the dates of clients.
-        index: of the entry being applied.
-        position: of the command in the entry; negative for reads.
+        database: the database that the connection has selected.
+        options: the parsed options of the call.
+        time_ms: the present time of `Clock`, which converts it to and from Unix times.
+        index: the index of the entry being applied.
+        position: the position of the command in the entry; negative for reads.
         max_reply_bytes: a reply must not be larger.
         level: the feature level in force.
         steps: how much work the command, or its transaction, has done.
@@ -151,8 +151,8 @@ class Context:
         """To be called after each write of a script or transaction, which the error undoes.
 
         Args:
-            may_add_data: whether the command has the flag `denyoom`. Others get more room, so that
-                a full cluster can remove data, although their records take memory too.
+            may_add_data: whether the command has the flag `denyoom`. Other commands get more room,
+                so that a full cluster can remove data, although their records take memory too.
         """
         keyspace = self.keyspace
         more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
@@ -167,5 +167,5 @@ class Context:
             raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")
 
     def random(self) -> Random:
-        """Returns random numbers that are the same on every server; to be called once."""
+        """Returns random numbers that are the same on every node; to be called once."""
         return Random(self.index, self.position)

@@ -1,6 +1,6 @@
 """Distances on the earth, the areas that can be searched, and the cells that cover them.
 
-Operations have the order that they have in Redis, so that they round alike. Stays interpreted: see
+Operations are in Redis's order, so that results round alike. This module stays interpreted: see
 `trigonometry`.
 """
 
@@ -23,7 +23,7 @@ _ROUNDING_M = 1.0
 """More than the error of any distance."""
 
 _DIRECTIONS = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
-"""East and north. Unsorted results have this order in Redis."""
+"""Offsets to the east and north, in the order in which Redis returns unsorted results."""
 
 
 def distance_m(one: Position, other: Position) -> float:
@@ -41,9 +41,9 @@ class Area:
     """A circle or a box.
 
     Args:
-        centre: of the area.
+        centre: its longitude and latitude.
         lengths: the radius, or width and height.
-        unit_m: of the lengths.
+        unit_m: the unit of the lengths, in metres.
     """
 
     def __init__(self, centre: Position, lengths: list[float], unit_m: float) -> None:
@@ -79,7 +79,7 @@ class Area:
         return distance_m(self._centre, cell.middle) <= reach_m + cell_reach_m + _ROUNDING_M
 
     def cells(self) -> list[Cell]:
-        """Returns the cells that Redis searches: that of the centre, and some neighbours."""
+        """Returns the cells that Redis searches: the centre's cell and some neighbours."""
         cell = cell_at(self._centre, self._depth())
         if cell.depth > 1 and self._exceeds_neighbours(cell):
             cell = cell_at(self._centre, cell.depth - 1)

@@ -21,10 +21,10 @@ _command = partial(GEO.command, level=5, is_raw=True)
 POSITION_STEPS = 30
 """To turn a position from text into a score, or back."""
 FURTHER_POSITION_STEPS = 20
-"""What level 7 adds to that."""
+"""What level 7 adds to `POSITION_STEPS`."""
 POSITIONS_PER_PART = 256
 POSITION_BYTES = 44
-"""Of both coordinates in a reply."""
+"""The size of both coordinates in a reply."""
 
 
 def distance_reply(distance: float) -> bytes:
@@ -38,12 +38,12 @@ def position_reply(score: float) -> Reply:
 
 def _scores(context: Context, key: bytes, members: tuple[bytes, ...]) -> Iterator[float | None]:
     """Yields the score of each member, with pause points."""
-    places = context.collection(key, SortedSet)
+    positions = context.collection(key, SortedSet)
     context.spend_always(POSITION_STEPS * len(members))
     context.spend(FURTHER_POSITION_STEPS * len(members))
     context.check_reply(POSITION_BYTES * len(members))
     for part in in_parts(members, POSITIONS_PER_PART):
-        yield from map(places.get, part)
+        yield from map(positions.get, part)
 
 
 @_command(

@@ -1,7 +1,7 @@
 """Positions on the earth as scores of a sorted set, as in Redis.
 
 The map is halved 26 times in both directions. A score interleaves the bits of the column and the
-row, so each larger cell is one range of scores. Stays interpreted: see `trigonometry`.
+row, so each larger cell is one range of scores. This module stays interpreted: see `trigonometry`.
 """
 
 from typing import NamedTuple
@@ -22,7 +22,7 @@ def _interleave(column: int, row: int) -> int:
 
 
 def _number(degrees: float, limit: float, depth: int) -> int:
-    """Returns a column or row. As in Redis, the upper limit itself lies in one beyond the map."""
+    """Returns a column or row. As in Redis, the upper limit itself lies just beyond the map."""
     return int((degrees + limit) / (2 * limit) * (1 << depth))
 
 
@@ -58,12 +58,12 @@ class Cell(NamedTuple):
 
     @property
     def scores(self) -> tuple[float, float]:
-        """Its first score, and the first one behind it."""
+        """The first score in the cell, and the first score after it."""
         bits, shift = _interleave(self.column, self.row), 2 * (MAX_DEPTH - self.depth)
         return float(bits << shift), float(bits + 1 << shift)
 
     def moved(self, east: int, north: int) -> "Cell":
-        """Returns a neighbour; beyond an edge of the map, that at the opposite edge."""
+        """Returns a neighbour; at an edge of the map, it wraps around."""
         column, row, depth = self
         return Cell(
             (column + east) % (1 << depth) if east else column,
@@ -100,7 +100,7 @@ def position_of(score: float) -> Position:
 
 
 def standard_geohash(position: Position) -> bytes:
-    """Returns eleven characters, of which the last is 0. Their map reaches to the poles."""
+    """Returns eleven characters, the last of them 0. A standard geohash reaches to the poles."""
     longitude, latitude = position
     bits = _interleave(
         _number(longitude, MAX_LONGITUDE, MAX_DEPTH), _number(latitude, 90.0, MAX_DEPTH)

@@ -46,19 +46,19 @@ class Search:
     """What a search asks for.
 
     Attributes:
-        places: the sorted set to search.
-        destination: the key for the result; None to answer it.
+        positions: the sorted set to search.
+        destination: the key for the result; None if the result is the reply.
         given: the names of all options of the call.
         centre: see `Area`.
         lengths: see `Area`.
-        unit_m: of the lengths and of the distances in the result.
+        unit_m: the unit of the lengths and of the distances in the result, in metres.
         count: the most members in the result; None for all.
         order: `ASC`, `DESC` or empty.
-        stores_distances: as scores, instead of positions.
+        stores_distances: whether the stored scores are distances instead of positions.
     """
 
-    def __init__(self, places: SortedSet, destination: bytes | None = None) -> None:
-        self.places = places
+    def __init__(self, positions: SortedSet, destination: bytes | None = None) -> None:
+        self.positions = positions
         self.destination = destination
         self.given: set[bytes] = set()
         self.centre: Position = (0.0, 0.0)
@@ -117,8 +117,8 @@ class Search:
                 self.stores_distances = name == b"STOREDIST"
             case b"FROMLONLAT":
                 self.centre = parse_position(*arguments)
-            case b"FROMMEMBER" if len(self.places):
-                score = self.places.get(arguments[0])
+            case b"FROMMEMBER" if len(self.positions):
+                score = self.positions.get(arguments[0])
                 if score is None:
                     raise CommandError("could not decode requested zset member")
                 self.centre = position_of(score)

@@ -52,7 +52,7 @@ _FURTHER_STEPS = 15
 """What level 7 adds for a member that is tested, and for one that is ordered."""
 _DETAIL_BYTES = POSITION_BYTES + 32
 _ROW_BYTES = 320
-"""Half of the memory of a result with its position, which is far more than it has encoded."""
+"""Half the memory of a result with its position. That is far more than its encoded size."""
 
 _Match = tuple[float, bytes, float]
 """Distance in metres, member and score."""
@@ -75,13 +75,13 @@ def _search_in(
     return Search(context.collection(key, SortedSet), destination)
 
 
-def _ranks(context: Context, places: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
-    """Yields ranges of ranks that together have all members in an area."""
+def _ranks(context: Context, positions: SortedSet, area: Area) -> Iterator[tuple[int, int]]:
+    """Yields ranges of ranks that together contain all members in an area."""
     cells = area.cells()[::-1]
     while cells:
         cell = cells.pop()
         context.spend_always(_CELL_STEPS)
-        start, stop = map(places.rank, cell.scores)
+        start, stop = map(positions.rank, cell.scores)
         if start == stop or not area.may_overlap(cell):
             continue
         if stop - start > _BATCH and cell.depth <= _MAX_DIVIDED_DEPTH:
@@ -91,12 +91,12 @@ def _ranks(context: Context, places: SortedSet, area: Area) -> Iterator[tuple[in
                 yield first, min(first + _BATCH, stop)
 
 
-def _matches(context: Context, places: SortedSet, area: Area) -> Iterator[_Match]:
+def _matches(context: Context, positions: SortedSet, area: Area) -> Iterator[_Match]:
     steps = _BOX_STEPS if area.is_box else _CIRCLE_STEPS
     if context.level >= Since.WORK_CEILING:
         steps += _FURTHER_STEPS
-    for start, stop in _ranks(context, places, area):
-        for entry in read_entries(context, places, start, stop, steps):
+    for start, stop in _ranks(context, positions, area):
+        for entry in read_entries(context, positions, start, stop, steps):
             score = score_of(entry)
             distance_m = area.distance_within_m(position_of(score))
             if distance_m is not None:
@@ -105,8 +105,10 @@ def _matches(context: Context, places: SortedSet, area: Area) -> Iterator[_Match
 
 def _run(context: Context, search: Search) -> Reply:
     takes_any = b"ANY" in search.given
-    matches = _matches(context, search.places, Area(search.centre, search.lengths, search.unit_m))
-    count = min(search.count or len(search.places), len(search.places))
+    matches = _matches(
+        context, search.positions, Area(search.centre, search.lengths, search.unit_m)
+    )
+    count = min(search.count or len(search.positions), len(search.positions))
     if takes_any:
         matches = islice(matches, count)
     if search.order or (search.count and not takes_any):
@@ -222,7 +224,7 @@ def _around_member(
     context: Context, options: dict[bytes, int], key: bytes, *arguments: bytes
 ) -> Reply:
     search = _search_in(context, key, arguments)
-    if len(search.places):  # else Redis does not check the radius
+    if len(search.positions):  # else Redis does not check the radius
         search.set_option(b"FROMMEMBER", arguments[0])
         search.set_option(b"BYRADIUS", *arguments[1:3])
     search.parse("GEORADIUS", options, arguments[3:])

@@ -1,25 +1,25 @@
-"""Sine, cosine and arcsine with the same bits on every machine. They belong to level 5.
+"""Sine, cosine and arcsine with the same bits on every machine. Level 5 fixes their results.
 
-Those of the C library differ between its versions. These use only `+ - * /` and `sqrt`, which IEEE
-754 defines exactly. This module and those that calculate with it stay interpreted: a C compiler may
-fuse a multiplication with an addition, which rounds differently.
+The C library's functions differ between its versions. These use only `+ - * /` and `sqrt`, which
+IEEE 754 defines exactly. This module and the modules that call it stay interpreted: a C compiler
+may fuse a multiplication with an addition, which rounds differently.
 
-Small arguments use the Taylor series. Others start from the nearest angle of a table that has twice
-the precision of a double, so that nearly all results are rounded correctly.
+Small arguments use the Taylor series. Larger ones start from the nearest angle of a table that has
+twice the precision of a double, so that nearly all results are rounded correctly.
 """
 
 from bisect import bisect_left
 from math import pi, sqrt
 
 _PI_REST = 1.2246467991473532e-16
-"""What the double `pi` lacks."""
+"""The true pi minus the double `pi`."""
 _SMALL = 0.125
 _ROWS_PER_RADIAN = 256
 _ONE = 1 << 160
 """The table is calculated with integers, in this scale."""
 
 _Row = tuple[float, float, float]
-"""A value, what it lacks as a double, and the slope there."""
+"""A value as a double, its rounding error, and the slope there."""
 
 
 def _row(value: int, slope: int) -> _Row:

@@ -1,6 +1,6 @@
 """Unions, intersections and differences of sorted sets. Members of a plain set have the score 1.
 
-The members here are in the order of buckets, which may differ between servers. So results are
+The members here are in the order of buckets, which may differ between nodes. So results are
 sorted, and steps are counted for whole inputs.
 """
 
@@ -53,12 +53,12 @@ _WEIGHTED: Final = "[WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]"
 _Scores = Keyed[float]
 
 
-class _Operation:
+class _Combination:
     """The inputs and options of one command.
 
     Args:
-        context: of the command.
-        name: of the command.
+        context: the command's context.
+        name: the command's name, for errors.
         arguments: the number of keys, the keys, then options.
         allowed: the names of its options.
         destination: the key for the result; None if the result is the reply.
@@ -213,7 +213,7 @@ class _Operation:
         self._context.spend_always(len(result) * (_SORT_STEPS + steps))
         self._context.check_reply(result.content_bytes)
         members = members_of(self._entries(result))
-        # A score of the result may be -0, unlike that of an entry.
+        # A score of the result may be -0, unlike the score in an entry.
         return pairs_of(members, result.get) if self._has_scores else members
 
     def _store(self, destination: bytes, result: _Scores) -> int:
@@ -256,7 +256,7 @@ def _number(score: float) -> float:
     keys=keys_to_read,
 )
 def zintercard(context: Context, *arguments: bytes) -> Reply:
-    return _Operation(context, "zintercard", arguments, b"LIMIT").count_common()
+    return _Combination(context, "zintercard", arguments, b"LIMIT").count_common()
 
 
 @_command(
@@ -266,7 +266,7 @@ def zintercard(context: Context, *arguments: bytes) -> Reply:
     keys=keys_to_read,
 )
 def zinter(context: Context, *arguments: bytes) -> Reply:
-    operation = _Operation(context, "zinter", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+    operation = _Combination(context, "zinter", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
     return operation.answer(operation.intersect)
 
 
@@ -277,7 +277,7 @@ def zinter(context: Context, *arguments: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
-    operation = _Operation(
+    operation = _Combination(
         context, "zinterstore", arguments, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
     return operation.answer(operation.intersect)
@@ -290,7 +290,7 @@ def zinterstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
     keys=keys_to_read,
 )
 def zunion(context: Context, *arguments: bytes) -> Reply:
-    operation = _Operation(context, "zunion", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
+    operation = _Combination(context, "zunion", arguments, b"WEIGHTS", b"AGGREGATE", b"WITHSCORES")
     return operation.answer(operation.unite)
 
 
@@ -301,7 +301,7 @@ def zunion(context: Context, *arguments: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
-    operation = _Operation(
+    operation = _Combination(
         context, "zunionstore", arguments, b"WEIGHTS", b"AGGREGATE", destination=destination
     )
     return operation.answer(operation.unite)
@@ -314,7 +314,7 @@ def zunionstore(context: Context, destination: bytes, *arguments: bytes) -> Repl
     keys=keys_to_read,
 )
 def zdiff(context: Context, *arguments: bytes) -> Reply:
-    operation = _Operation(context, "zdiff", arguments, b"WITHSCORES")
+    operation = _Combination(context, "zdiff", arguments, b"WITHSCORES")
     return operation.answer(operation.subtract)
 
 
@@ -325,5 +325,5 @@ def zdiff(context: Context, *arguments: bytes) -> Reply:
     keys=keys_to_store,
 )
 def zdiffstore(context: Context, destination: bytes, *arguments: bytes) -> Reply:
-    operation = _Operation(context, "zdiffstore", arguments, destination=destination)
+    operation = _Combination(context, "zdiffstore", arguments, destination=destination)
     return operation.answer(operation.subtract)

@@ -14,10 +14,10 @@ _PROBE_STEPS: Final = 3
 
 
 class Bounds:
-    """The two ends of a range. Making them raises a `CommandError` if an argument is wrong."""
+    """The two ends of a range. The constructors raise `CommandError` for an invalid argument."""
 
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
-        """Returns the first rank in the range and the first behind it; equal if it is empty."""
+        """Returns the first rank in the range and the first after it; equal if it is empty."""
         context.spend(SEARCH_STEPS)
         return self._ranks(value)
 
@@ -26,7 +26,7 @@ class Bounds:
 
 
 class RankBounds(Bounds):
-    """Both are included; a negative one counts from the end."""
+    """Both ranks are included. A negative rank counts from the end."""
 
     def __init__(self, first: bytes, last: bytes, *, is_reversed: bool = False) -> None:
         self._first, self._last = parse_integer(first), parse_integer(last)
@@ -61,7 +61,7 @@ def _parse_score(bound: bytes) -> float:
 
 
 class MemberBounds(Bounds):
-    """`[` includes a member and `(` excludes it; `-` is before all members and `+` behind them."""
+    """`[` includes a member and `(` excludes it; `-` is before all members and `+` after them."""
 
     def __init__(self, low: bytes, high: bytes) -> None:
         for bound in (low, high):

@@ -30,11 +30,11 @@ _BY_BYTES: Final = b"BYLEX"
 
 
 class _Range:
-    """The arguments of `ZRANGE` behind the key.
+    """The arguments of `ZRANGE` after the key.
 
     Args:
         arguments: two bounds, then options.
-        by: given by the older commands, which have neither an option for it nor `REV`.
+        by: the kind of bounds, for the older commands. They accept neither that option nor `REV`.
         is_reversed: whether such a command begins with the highest score.
         is_stored: whether `WITHSCORES` is refused.
     """

@@ -11,7 +11,7 @@ from quorate.kv.table.context import Context
 from quorate.protocol.replies import Reply, Shape, Shaped
 
 BYTES_PER_STEP: Final = 128
-"""Of members that are copied and hashed. This also limits the size of a stored result."""
+"""Bytes of members that are copied and hashed. This also limits the size of a stored result."""
 MEMBER_STEPS: Final = 3
 SCORED_STEPS: Final = 10
 """For a member in a reply, without and with its score."""
@@ -23,7 +23,7 @@ SEARCH_STEPS: Final = 15
 def read_entries(
     context: Context, value: SortedSet, start: int, stop: int, steps: int
 ) -> list[bytes]:
-    """Returns the entries from one rank to before another; spends `steps` for each, and bytes."""
+    """Returns the entries from rank `start` up to `stop`. Pays `steps` for each, and for bytes."""
     context.spend_always((stop - start) * steps)
     entries = value.entries(start, stop)
     context.spend_always(total_length(entries) // BYTES_PER_STEP)
@@ -31,7 +31,7 @@ def read_entries(
 
 
 def members_of(entries: list[bytes]) -> list[bytes]:
-    """Turns entries into their members, in place, so that only one of both takes up memory."""
+    """Turns entries into their members, in place, so that both never take up memory at once."""
     start = 0
     for part in string_parts(entries):
         stop = start + len(part)
@@ -41,7 +41,7 @@ def members_of(entries: list[bytes]) -> list[bytes]:
 
 
 def with_scores(entries: list[bytes]) -> list[bytes | float]:
-    """Returns each member followed by its score. Uses up the list."""
+    """Returns each member followed by its score. Consumes the list."""
     items: list[bytes | float] = []
     for part in string_parts(entries):
         for entry in part:
@@ -52,7 +52,7 @@ def with_scores(entries: list[bytes]) -> list[bytes | float]:
 
 
 def pairs_of(members: list[bytes], score: Callable[[bytes], float | None]) -> Reply:
-    """Returns pairs of member and score, for members without entries at hand. Uses up the list."""
+    """Returns pairs of member and score, for members without entries at hand. Consumes the list."""
     items: list[bytes | float | None] = []
     for part in string_parts(members):
         for member in part:
@@ -71,7 +71,7 @@ def reply_of(context: Context, entries: list[bytes], *, has_scores: bool) -> Rep
 
 
 def store(context: Context, destination: bytes, entries: list[bytes]) -> int:
-    """Replaces a key by a sorted set, and returns its length. Uses up the list.
+    """Replaces a key by a sorted set, and returns its length. Consumes the list.
 
     The caller spends `STORE_STEPS` for each entry.
     """

@@ -7,7 +7,7 @@ from quorate.kv.commands.members import check_replacement
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.values import Growing, String, wrong_type
 from quorate.kv.errors import CommandError
-from quorate.kv.string_parts import copy_string, frozen
+from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
@@ -23,7 +23,7 @@ STRINGS = Family("string", "Strings")
 _EXPIRY = "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
 
 KEYS_PER_PART: Final = 64
-"""Between two pause points. A key may be long, or hold a thousand members that are freed."""
+"""Keys between two pause points. A key may be long, or hold a thousand members to be freed."""
 LOOKUP_STEPS: Final = 6
 UNPACK_STEPS: Final = 30
 """To look at a key that holds a collection, which may be packed."""
@@ -97,7 +97,7 @@ def lengthened(
 ) -> Growing:
     """Pays for the zeros that `Database.growing` adds to the old string, and calls it.
 
-    That may copy the string first, on some servers and not on others. It does so once for each
+    That may copy the string first, on some nodes and not on others. It does so once for each
     string and snapshot, and is not counted: else each `SETBIT` would cost the whole string.
     """
     added = length - (0 if old is None else len(old))
@@ -190,7 +190,7 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
 
 
 def _deadline(context: Context, options: Options, command: str) -> int | None:
-    """Returns when a key expires by the options of a command; None if they do not say.
+    """Returns the deadline that the options of a command set; None if they set none.
 
     Raises:
         CommandError: the time is not positive, or too far away.
@@ -235,7 +235,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
 
 
 def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
-    """Returns the computed memory of those keys that exist."""
+    """Returns the computed memory of the existing keys among these, each counted once."""
     context.spend(LOOKUP_STEPS * len(keys))
     seen: set[bytes] = set()
     total = 0
@@ -312,7 +312,7 @@ def msetnx(context: Context, *pairs: bytes) -> Reply:
 
 
 def _string_to_answer(context: Context, key: bytes) -> String | None:
-    """Returns the value with which a write answers. It has many copies on its way to the client."""
+    """Returns the value for a write's reply. Its size is checked: a reply is copied many times."""
     value = string_in(context, key)
     if value is not None and context.level >= Since.REPLY_LIMIT:
         context.check_reply(len(value))
@@ -373,8 +373,13 @@ def getex(context: Context, key: bytes) -> Reply:
     return reply
 
 
-def _part(context: Context, key: bytes, start: int, end: int) -> bytes:
-    """Returns the bytes from one position to another, which belongs to them."""
+@STRINGS.command(
+    "GETRANGE key start end",
+    "readonly",
+    "A part of a value, the end included. Negative positions count from the end of the value.",
+    level=2,
+)
+def getrange(context: Context, key: bytes, start: int, end: int) -> Reply:
     value = string_in(context, key) or b""
     if start < 0 and end < 0 and start > end:
         return b""
@@ -384,19 +389,9 @@ def _part(context: Context, key: bytes, start: int, end: int) -> bytes:
     return copy_string(value, start, min(end + 1, len(value)))
 
 
-@STRINGS.command(
-    "GETRANGE key start end",
-    "readonly",
-    "A part of a value, the end included. Negative positions count from the end of the value.",
-    level=2,
-)
-def getrange(context: Context, key: bytes, start: int, end: int) -> Reply:
-    return _part(context, key, start, end)
-
-
 @STRINGS.command("SUBSTR key start end", "readonly", "The old name of `GETRANGE`.", level=2)
 def substr(context: Context, key: bytes, start: int, end: int) -> Reply:
-    return _part(context, key, start, end)
+    return getrange(context, key, start, end)
 
 
 @STRINGS.command(

@@ -12,6 +12,7 @@ from quorate.kv.parts import release
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
@@ -28,7 +29,7 @@ _WRONG_TYPE = (
 
 
 class _Field(msgspec.Struct, frozen=True, gc=False):
-    """Where an integer stands.
+    """The position and type of an integer in a string.
 
     Attributes:
         start: its first bit.
@@ -42,11 +43,11 @@ class _Field(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def end(self) -> int:
-        """The bit behind the last one."""
+        """The first bit after the field."""
         return self.start + self.bits
 
     def read(self, string: bytes | bytearray) -> int:
-        """Returns the integer; what is behind the end of the string counts as 0."""
+        """Returns the integer; bits beyond the end of the string count as 0."""
         first, last = self.start // 8, -(-self.end // 8)
         part = int.from_bytes(string[first:last].ljust(last - first, b"\0"))
         return self._wrapped(part >> -self.end % 8)
@@ -108,7 +109,7 @@ def _parse(context: Context, arguments: tuple[bytes, ...]) -> Iterator[_Operatio
         length = _LENGTHS.get(name, 0)
         operands = arguments[position + 1 : position + length]
         if not length or len(operands) < length - 1:
-            raise CommandError("syntax error")
+            raise syntax_error()
         position += length
         if name == b"OVERFLOW":
             overflow = operands[0].upper()

@@ -13,10 +13,11 @@ from quorate.kv.commands.strings.basic import (
 )
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
+from quorate.kv.long_strings import joined
 from quorate.kv.old_levels import caps, prices
-from quorate.kv.string_parts import joined
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply
@@ -51,15 +52,15 @@ def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
     return number
 
 
-def _place(context: Context, offset: bytes) -> tuple[int, int]:
-    """Returns the byte that has a bit, and the value of the bit in it."""
+def _byte_and_mask(context: Context, offset: bytes) -> tuple[int, int]:
+    """Returns the position of the byte that holds a bit, and the bit's mask."""
     number = parse_offset(context, offset)
     return number // 8, 0x80 >> number % 8
 
 
 @BITS.command("GETBIT key offset", "readonly fast", "One bit; 0 behind the end.", level=2)
 def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
-    position, mask = _place(context, offset)
+    position, mask = _byte_and_mask(context, offset)
     value = string_in(context, key) or b""
     return int(position < len(value) and value[position] & mask > 0)
 
@@ -72,7 +73,7 @@ def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
     keys="rw",
 )
 def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
-    position, mask = _place(context, offset)
+    position, mask = _byte_and_mask(context, offset)
     if value not in {b"0", b"1"}:
         raise CommandError("bit is not an integer or out of range")
     string = lengthened(
@@ -84,12 +85,12 @@ def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
 
 
 def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
-    """Returns the first bit of a range, and the one behind the last."""
+    """Returns the first bit of a range, and the first bit after it."""
     start = parse_integer(arguments[0]) if arguments else 0
     end = parse_integer(arguments[1]) if len(arguments) > 1 else -1
     unit = arguments[2].upper() if len(arguments) > 2 else b"BYTE"
     if unit not in {b"BYTE", b"BIT"}:
-        raise CommandError("syntax error")
+        raise syntax_error()
     bits = 1 if unit == b"BIT" else 8
     units = 8 * length // bits
     start, end = (max(0, at + units if at < 0 else at) for at in (start, end))
@@ -126,7 +127,7 @@ def _bits(value: String, start: int, end: int) -> int:
 )
 def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if len(arguments) == 1:
-        raise CommandError("syntax error")
+        raise syntax_error()
     value = string_in(context, key) or b""
     start, end = _range(len(value), arguments)
     context.spend(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
@@ -177,7 +178,7 @@ def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply
 def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
     name = operation.upper()
     if name not in _OPERATIONS and name != b"NOT":
-        raise CommandError("syntax error")
+        raise syntax_error()
     if name == b"NOT" and len(keys) > 1:
         raise CommandError("BITOP NOT must be called with a single source key.")
     strings = strings_in(context, keys, is_strict=True)
@@ -198,7 +199,7 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
 
 
 def _combined(name: bytes, values: list[String], length: int) -> Iterator[bytes]:
-    """Yields the result of `BITOP` in parts, but for zeros at its end.
+    """Yields the result of `BITOP` in parts. It may leave out zeros at the end.
 
     The first byte is the lowest one of an integer, so a short string needs no filling.
     """

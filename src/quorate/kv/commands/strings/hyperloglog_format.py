@@ -29,7 +29,7 @@ _OUTDATED: Final = 0x80
 
 DENSE_BYTES: Final = _HEADER_BYTES + REGISTERS * 6 // 8
 MAX_SPARSE_BYTES: Final = 3000
-"""A string that grows beyond this becomes dense, as by default in Redis. It belongs to level 5."""
+"""A string that grows beyond this becomes dense, as by default in Redis. Level 5 fixes it."""
 _MAX_SPARSE_RANK: Final = 32
 _MAX_RANK_RUN: Final = 4
 _JOINED_CODES: Final = 5
@@ -199,7 +199,7 @@ def _find_code(string: bytearray, register: int) -> tuple[int, int, int]:
 
 
 def _join_runs(string: bytearray, position: int) -> None:
-    """Joins runs of one rank, as far from a change as Redis does: the strings stay equal."""
+    """Joins runs of one rank, as far from a change as Redis does, to get Redis's bytes."""
     for _ in range(_JOINED_CODES):
         if position + 1 >= len(string):
             return

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
+from quorate.kv.long_strings import frozen
 from quorate.kv.old_levels import caps
-from quorate.kv.string_parts import frozen
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.protocol.replies import Reply
@@ -20,7 +20,7 @@ from quorate.slices import pause_point
 SUBSEQUENCES = Family("string", "Common subsequences")
 
 _MAX_CELLS = 128 * 1024 * 1024
-"""The product of both lengths is no greater, as in Redis. The rows take a bit for each."""
+"""The limit on the product of both lengths, as in Redis. The rows take one bit for each cell."""
 
 _BYTE_STEPS = 8
 _CELLS_PER_STEP = 128
@@ -31,11 +31,11 @@ _CELLS_PER_PAUSE = 1024 * 1024
 _MOVES_PER_PAUSE = 1_024
 
 Match = tuple[int, int, int]
-"""Where common bytes that stand together begin in each string, and how many they are."""
+"""Where a run of common bytes begins in each string, and its length."""
 
 
-def _places(letter: int, string: bytes) -> int:
-    """Returns an integer in which bit `j` tells whether byte `j` of the string is this one."""
+def _position_bits(letter: int, string: bytes) -> int:
+    """Returns an integer in which bit `j` is set if byte `j` of the string is `letter`."""
     digits = b"0" * letter + b"1" + b"0" * (255 - letter)
     packed = bytearray()
     for start in range(0, len(string), _PART_BYTES):
@@ -48,14 +48,16 @@ def _places(letter: int, string: bytes) -> int:
 def _rows(one: bytes, other: bytes) -> tuple[bytearray, int]:
     """Returns the rows from `i = 1` on, each in whole bytes, and the length of the result."""
     shorter = min(one, other, key=len)
-    places = {byte: _places(byte, other) for byte in {*shorter} if byte in one and byte in other}
+    position_bits = {
+        byte: _position_bits(byte, other) for byte in {*shorter} if byte in one and byte in other
+    }
     row = all_bits = (1 << len(other)) - 1
     row_bytes = -(-len(other) // 8)
     rows, per_pause = bytearray(), 1 + _CELLS_PER_PAUSE // (len(other) + _MOVES_PER_PAUSE)
     for start in range(0, len(one), per_pause):
         pause_point()
         for byte in one[start : start + per_pause]:
-            common = row & places.get(byte, 0)
+            common = row & position_bits.get(byte, 0)
             row = (row + common | row - common) & all_bits
             rows += row.to_bytes(row_bytes, "little")
     return rows, len(other) - row.bit_count()
@@ -71,7 +73,7 @@ def _pay(context: Context, one: int, other: int) -> None:
 
 
 def _matches(one: bytes, other: bytes, rows: bytearray) -> Iterator[Match]:
-    """Yields the common bytes, the last ones first; of several ways the one that Redis takes."""
+    """Yields the runs of common bytes, last first. It breaks ties as Redis does."""
     i, j = len(one), len(other)
     row_bytes = -(-j // 8)
     count = 0

@@ -1,7 +1,7 @@
 """The floating-point numbers of `INCRBYFLOAT`, computed with integers.
 
 Redis computes with the `long double` of the x87: 64 significant bits, rounded to the nearest, ties
-to even. Other processors have other types of that name. The result stands in the log's state, so it
+to even. Other processors have other types of that name. The result is replicated state, so it
 must be the same everywhere.
 """
 
