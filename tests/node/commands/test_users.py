@@ -11,6 +11,7 @@ from quorate.kv.acl.users import hash_password
 from quorate.node.auth.failed_logins import FREE_FAILURES
 from quorate.node.authorizer import FREE_REFUSALS, MAX_WAITING_UNAUTHENTICATED, REFUSALS_PER_S
 from quorate.node.limits import NodeLimits
+from quorate.replica.settings import SnapshotSettings
 from quorate.server.ports.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels
 
@@ -246,6 +247,24 @@ def test_a_node_that_starts_alone_answers_its_administrator(secure, admin, has_s
     secure.heal()
     secure.run(3 * SECOND)
     assert len({server.node.state.digest() for server in secure.up}) == 1
+
+
+def test_a_snapshot_from_the_leader_brings_users_and_settings():
+    cluster = secure_cluster(snapshots=SnapshotSettings(max_raft_state=4096))
+    admin, behind = Talk(cluster, cluster.leader, "secret"), cluster.followers[0]
+    assert admin("ACL SETUSER old on >pw +@all", wait=SECOND) == [b"OK"]
+    old, old_state = Talk(cluster, behind, "old pw"), behind.node.state
+    cluster.isolate(behind.me)
+    changes = ("ACL DELUSER old", "ACL SETUSER new on >pw +@all", "CONFIG SET compare-period-s 7")
+    assert admin(*changes) == [1, b"OK", b"OK"]
+    assert admin("SET large " + "x" * 5000, wait=2 * SECOND) == [b"OK"]
+    cluster.heal()
+    cluster.run(5 * SECOND)
+    assert behind.node.state is not old_state
+    assert [*behind.store.users.by_name] == [b"default", b"new"]
+    assert old.client.is_closed
+    assert Talk(cluster, behind, "new pw")("PING") == [b"PONG"]
+    assert behind.node.status().comparison.period_s == 7
 
 
 @pytest.mark.usefixtures("admin")
