@@ -2,7 +2,7 @@
 
 from quorate.codec.batch import OpenSession, Submission, encode_batch
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import Transaction, encode_request
+from quorate.kv.formats.entries import LoggedTransaction, encode_request
 from quorate.kv.writes import encode_write
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind
@@ -22,7 +22,7 @@ def command(text):
 
 
 def transaction(*texts):
-    return encode_request(Transaction("", [], [(0, text.encode().split()) for text in texts]))
+    return encode_request(LoggedTransaction("", [], [(0, text.encode().split()) for text in texts]))
 
 
 def writes(session, first_seq, *texts):

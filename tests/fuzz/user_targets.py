@@ -17,7 +17,12 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, apply_change, prepare_rules
 from quorate.kv.acl.users import FIRST_USERS, hash_password
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import LoggedCommand, Transaction, decode_reply, encode_request
+from quorate.kv.formats.entries import (
+    LoggedCommand,
+    LoggedTransaction,
+    decode_reply,
+    encode_request,
+)
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import READ_ALL, WRITE
 from quorate.protocol.levels import Since
@@ -107,7 +112,7 @@ def _some_write(choices: Choices) -> msgspec.Struct:
             DeleteUsers(user, [name]),
             SetAdmin(name, resets=bool(user)),
             LoggedCommand(0, user, words),
-            Transaction(user, [], [(0, words)]),
+            LoggedTransaction(user, [], [(0, words)]),
         )
     )
 

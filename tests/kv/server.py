@@ -5,7 +5,7 @@ from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.entries import (
     LoggedCommand,
-    Transaction,
+    LoggedTransaction,
     Watched,
     decode_reply,
     encode_request,
@@ -60,7 +60,7 @@ class Server:
             for call in calls
         ]
         numbered = list(zip(databases or [0] * len(words), words, strict=True))
-        transaction = Transaction("", [Watched(*each) for each in watched], numbered)
+        transaction = LoggedTransaction("", [Watched(*each) for each in watched], numbered)
         return decode_reply(self.machine.apply(encode_request(transaction)))
 
     def apply(self, request):

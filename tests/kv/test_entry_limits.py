@@ -10,10 +10,10 @@ from tests.support.slice_timers import EveryPausePoint, run_in_slices
 from quorate.kv.data.keyspace import MAX_EXCESS_BYTES
 from quorate.kv.formats.entries import (
     LoggedCommand,
+    LoggedTransaction,
     ProposeMaxMemory,
     SetMaxMemory,
     SetMaxWork,
-    Transaction,
     decode_reply,
     encode_reply,
     encode_request,
@@ -211,7 +211,7 @@ def test_key_that_is_written_again_and_again_is_kept_once(calls):
     server.write("SET", "string", bytes(200_000))
     server.write("SADD", "set", *range(200))
     encoded = encode_request(
-        Transaction("", [], [(0, [to_bytes(word) for word in each]) for each in calls] * 40)
+        LoggedTransaction("", [], [(0, [to_bytes(word) for word in each]) for each in calls] * 40)
     )
     server.enter()
     with peak_below(MIB):
@@ -346,7 +346,7 @@ def test_machine_with_a_cancelled_transaction_is_freed_in_steps():
 def test_long_transaction_with_a_malformed_call_changes_nothing(wrong):
     server = Server()
     calls = [(0, [b"SET", b"k", bytes(100_000)]), wrong]
-    assert server.apply(Transaction("", [], calls)) == MALFORMED
+    assert server.apply(LoggedTransaction("", [], calls)) == MALFORMED
     assert server.read("DBSIZE") == 0
 
 
@@ -357,7 +357,7 @@ def test_many_words_are_decoded_in_slices():
     assert decoded == request
     assert pauses > 30
     calls = [(1, [b"PING"]), (2, words)]
-    assert [*decode_long_write(encode_request(Transaction("", [], calls)))] == calls
+    assert [*decode_long_write(encode_request(LoggedTransaction("", [], calls)))] == calls
     assert Server().apply(LoggedCommand(0, "", [*words, 5])) == MALFORMED
 
 

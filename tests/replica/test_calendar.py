@@ -7,7 +7,7 @@ from tests.kv.examples import few_examples
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog, encoded
 
 from quorate.archive.replay import Replay
-from quorate.kv.formats.entries import Transaction, Watched
+from quorate.kv.formats.entries import LoggedTransaction, Watched
 from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.transfer.snapshot import records_of
 
@@ -133,7 +133,7 @@ def test_watch_notices_the_correction_for_keys_with_deadlines():
 
     def execute(key, since):
         watched = [Watched(0, key, since, True)]
-        return log.submit(Transaction("", watched, [(0, encoded(["GET", key]))]))
+        return log.submit(LoggedTransaction("", watched, [(0, encoded(["GET", key]))]))
 
     assert execute(b"lasting", index) == [b"v"]
     assert execute(b"expiring", index) == NULL_ARRAY

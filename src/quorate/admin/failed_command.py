@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorate.kv.formats.entries import LoggedCommand, Transaction
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
@@ -49,7 +49,7 @@ def _describe_command(command: bytes) -> str:
         write = as_request(write)
     if isinstance(write, LoggedCommand):
         return f"{_name(write.arguments)}{_keys([write.arguments])} in database {write.database}"
-    if isinstance(write, Transaction):
+    if isinstance(write, LoggedTransaction):
         calls = [arguments for _, arguments in write.calls]
         names = _listed(dict.fromkeys(map(_name, calls)))
         return f"a transaction of {names}{_keys(calls)}"

@@ -31,12 +31,12 @@ from quorate.kv.formats.entries import (
     OK_REPLY,
     ChosenSetting,
     LoggedCommand,
+    LoggedTransaction,
     LongTransaction,
     ProposeMaxMemory,
     SetComparePeriod,
     SetMaxMemory,
     SetMaxWork,
-    Transaction,
     Watched,
     encode_reply,
 )
@@ -178,7 +178,7 @@ class KeyValueMachine:
         """Executes a write that had this many bytes."""
         if type(write) is LoggedCommand:
             return self._execute(write, size)
-        if type(write) is Transaction:
+        if type(write) is LoggedTransaction:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
         if isinstance(write, LongTransaction):
             return self._execute_transaction(write.user, write.watched, write, size)

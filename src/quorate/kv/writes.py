@@ -12,10 +12,10 @@ from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
 from quorate.kv.formats.entries import (
     LoggedCommand,
+    LoggedTransaction,
     LongCommand,
     LongTransaction,
     Setting,
-    Transaction,
     encode_request,
 )
 from quorate.kv.formats.short_writes import ShortWrite
@@ -23,10 +23,10 @@ from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
-AnyWrite = ShortWrite | LoggedCommand | Transaction | LongTransaction | UserChange | Setting
+AnyWrite = ShortWrite | LoggedCommand | LoggedTransaction | LongTransaction | UserChange | Setting
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LoggedCommand | Transaction | UserChange | Setting
+    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | Setting
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
     ShortWrite | LongCommand | LongTransaction | UserChange | Setting
@@ -80,9 +80,9 @@ def other_encoding(encoded: bytes) -> bytes:
     Before level 4 all writes are anonymous, and a client may repeat one after the level was raised.
     """
     write = decode_write(encoded)
-    if not isinstance(write, (LoggedCommand, Transaction)):
+    if not isinstance(write, (LoggedCommand, LoggedTransaction)):
         write = as_request(write)
     user = ANONYMOUS if write.user else DEFAULT_ID
-    if isinstance(write, Transaction):
-        return encode_request(Transaction(user, write.watched, write.calls))
+    if isinstance(write, LoggedTransaction):
+        return encode_request(LoggedTransaction(user, write.watched, write.calls))
     return encode_write(COMMANDS[write.arguments[0]], write.arguments, write.database, user)

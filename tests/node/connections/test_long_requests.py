@@ -7,7 +7,7 @@ from tests.node.cluster import Cluster, encode
 from tests.node.members.test_levels import ask
 from tests.support.slice_timers import EveryPausePoint
 
-from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.node.commands.catalogue import COMMAND_TABLE, COMMANDS
 from quorate.node.connections.encoded_calls import EncodedCalls, encode_long_write
 from quorate.node.connections.request_sizes import MANY_ARGUMENTS, PART_ARGUMENTS
@@ -50,7 +50,9 @@ def test_calls_are_encoded_as_a_whole_transaction_is(arguments):
     watched, encoded = [Watched(0, b"k", 7, existed=True)], EncodedCalls()
     for call in calls:
         encoded.add(*call)
-    assert encoded.write("1", watched).command == encode_request(Transaction("1", watched, calls))
+    assert encoded.write("1", watched).command == encode_request(
+        LoggedTransaction("1", watched, calls)
+    )
 
 
 def test_many_words_are_encoded_as_a_whole_request_is():
@@ -58,7 +60,7 @@ def test_many_words_are_encoded_as_a_whole_request_is():
     assert encode_long_write(2, "", words) == encode_request(LoggedCommand(2, "", words))
     encoded = EncodedCalls()
     encoded.add(2, words)
-    assert encoded.write("", []).command == encode_request(Transaction("", [], [(2, words)]))
+    assert encoded.write("", []).command == encode_request(LoggedTransaction("", [], [(2, words)]))
 
 
 def test_the_number_of_commands_is_limited_only_before_level_7():

@@ -6,7 +6,7 @@ level gets a log of its own.
 
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands, use_sessions
 
-from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.entry import EntryKind, encode_date
 from quorate.replica.records import LevelChange
@@ -221,7 +221,7 @@ def transact(log):
         "a key has expired": [Watched(0, b"none", index, True)],
         "a database that is none": [Watched(16, b"none", index, True)],
     }.items():
-        log.execute(title, encode_request(Transaction("", watched, calls)))
+        log.execute(title, encode_request(LoggedTransaction("", watched, calls)))
 
 
 def change_dates(log):

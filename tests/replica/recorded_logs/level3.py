@@ -6,7 +6,7 @@ It has what level 3 adds. See `level2` on recording it anew.
 from tests.replica.recorded_logs.level2 import DATE_MS, execute_calls
 from tests.replica.recorded_logs.log import SETTINGS, Recorder, use_sessions
 
-from quorate.kv.formats.entries import LoggedCommand, Transaction, encode_request
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.raft.entry import EntryKind
 from quorate.replica.records import LevelChange
@@ -80,7 +80,7 @@ def read_in_a_transaction(log):
     lines += ("MEMORY USAGE a", "MEMORY USAGE large SAMPLES 0", "MEMORY USAGE missing")
     lines += ("COPY a c", "MOVE c 2", "OBJECT HELP", "MEMORY HELP")
     calls = [(0, line.encode().split()) for line in lines]
-    log.execute("transaction", encode_request(Transaction("", [], calls)))
+    log.execute("transaction", encode_request(LoggedTransaction("", [], calls)))
 
 
 if __name__ == "__main__":

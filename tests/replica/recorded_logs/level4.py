@@ -11,7 +11,7 @@ from quorate.codec.batch import OpenSession
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, prepare_rules
 from quorate.kv.acl.users import hash_password
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.table.access import CATEGORIES
 from quorate.raft.entry import EntryKind
@@ -61,8 +61,8 @@ def try_writes(log, user):
     calls = [(0, line.encode().split()) for line in TRIED]
     for _, words in calls:
         execute(log, LoggedCommand(0, user, words))
-    execute(log, Transaction(user, [], calls))
-    execute(log, Transaction(user, [Watched(0, b"c", len(log.steps), False)], []))
+    execute(log, LoggedTransaction(user, [], calls))
+    execute(log, LoggedTransaction(user, [Watched(0, b"c", len(log.steps), False)], []))
 
 
 def change_rules(log):
@@ -84,7 +84,7 @@ def check_every_command(log):
         if command.level <= 4
     ]
     watched = [Watched(0, b"watched", 0, True)]
-    writes = [encode_request(Transaction(APP, watched, [(0, words)])) for words in calls]
+    writes = [encode_request(LoggedTransaction(APP, watched, [(0, words)])) for words in calls]
     for rules in (
         *(f"~* +@all -@{category}" for category in CATEGORIES),
         *(f"+@all ~[^{key}]* {rule}" for key in "abc" for rule in ("", f"%R~{key}", f"%W~{key}")),

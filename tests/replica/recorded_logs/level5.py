@@ -15,8 +15,8 @@ from tests.replica.recorded_logs.log import SETTINGS, Recorder, execute_commands
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import (
     LoggedCommand,
+    LoggedTransaction,
     SetMaxMemory,
-    Transaction,
     Watched,
     encode_request,
 )
@@ -33,7 +33,7 @@ CALLS_OF_EACH = 24
 
 
 def transaction(calls, user="", watched=()):
-    return encode_request(Transaction(user, [*watched], [(0, words) for words in calls]))
+    return encode_request(LoggedTransaction(user, [*watched], [(0, words) for words in calls]))
 
 
 def request(line):

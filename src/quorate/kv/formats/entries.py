@@ -71,7 +71,9 @@ class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
 
 @final
-class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6):
+class LoggedTransaction(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
+):
     """Several commands at one instant.
 
     Attributes:
@@ -88,7 +90,7 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 class LongTransaction(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
 ):
-    """A long `Transaction`, with its calls still encoded: decoded, they take far more memory."""
+    """A long `LoggedTransaction`, with its calls still encoded to save memory."""
 
     user: str
     watched: list[Watched]

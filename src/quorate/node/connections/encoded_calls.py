@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.formats.entries import LoggedCommand, Transaction, Watched, encode_request
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.query import Query
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.connections.reply_estimates import (
@@ -70,7 +70,7 @@ class EncodedCalls:
 
     def write(self, user: str, watched: list[Watched]) -> Write:
         """Returns the write. Its `returned` covers the database of the first call."""
-        head = encode_request(Transaction(user, watched, []))[:-1]
+        head = encode_request(LoggedTransaction(user, watched, []))[:-1]
         command = b"".join([head, _array_header(self.count), self._encoded])
         first = next(iter(self._answered), 0)
         return Write(
